@@ -31,10 +31,11 @@ type vote struct {
 	text   string          // what its process says about itself, if it is known
 }
 
-// greatest is the token that a proposal has to exceed at this node.
+// greatest is the token that the next proposal has to exceed at this node. If the node remembers none, that depends on its
+// clock, which goes on until the proposal arrives. A minute is enough.
 func (v vote) greatest() fencelock.Token {
 	if v.counter == 0 {
-		return v.now - day
+		return v.now - day + day/24/60
 	}
 	return v.counter
 }

@@ -2,6 +2,7 @@ package redlock
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -45,4 +46,15 @@ func TestClockOfOneNodeIsNotAdopted(t *testing.T) {
 	told := func(now fencelock.Token) vote { return vote{verdict: held, now: now} }
 	require.Zero(t, (&ballot{votes: []vote{{verdict: accepted}, told(now + 2*day), {}}}).nodesClock())
 	require.Equal(t, now, (&ballot{votes: []vote{told(now), told(now + 2*day), {}}}).nodesClock())
+}
+
+// After a jump of two clocks by more than a week, these nodes have forgotten their tokens. What they accept depends on their
+// clocks, which go on while the next proposal is on its way.
+func TestNextProposalSuitsTheClocksOfAMomentLater(t *testing.T) {
+	now := clockNow()
+	const jump = 600 * day
+	votes := []vote{{verdict: stale, now: now + jump}, {verdict: stale, now: now + jump}, {verdict: ahead, counter: now, now: now}}
+	next, ok := new(lastTokens).nextProposal("x", &ballot{votes: votes}, 0, now, 1)
+	require.True(t, ok)
+	require.Greater(t, next.first, now+jump+fencelock.Token(time.Second.Microseconds())-day, "what acquire.lua demands a second later")
 }
