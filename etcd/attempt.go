@@ -231,7 +231,8 @@ func (d *driver) deleteKey(ctx context.Context, a *attempt) (found bool, err err
 // transaction must do no harm if the server receives it several times. repeated says that the server may receive it once
 // more after transact has returned. If repeated is false, an error means that the transaction has no effect.
 func (d *driver) transact(ctx context.Context, ifs []clientv3.Cmp, thens, elses []clientv3.Op) (resp *clientv3.TxnResponse, repeated bool, err error) {
-	for timeout := time.Second; ; timeout *= 2 { // a busy server may need longer
+	timeout := time.Second
+	for {
 		call, cancel := withGrace(ctx, timeout)
 		resp, err = d.client.Txn(call).If(ifs...).Then(thens...).Else(elses...).Commit()
 		timedOut := call.Err() != nil
@@ -245,7 +246,8 @@ func (d *driver) transact(ctx context.Context, ifs []clientv3.Cmp, thens, elses 
 			return nil, true, context.Cause(ctx)
 		case d.client.Ctx().Err() != nil:
 			return nil, true, errClientClosed
-		case timedOut:
+		case timedOut: // a busy server may need longer
+			timeout = min(2*timeout, time.Minute)
 		case isTemporary(err):
 			pause(ctx, 50*time.Millisecond)
 		default:

@@ -332,3 +332,28 @@ func TestARepeatedReleaseSparesTheNextHold(t *testing.T) {
 	require.Len(t, queue(t, c, name), 1)
 	release(t, again)
 }
+
+// While a cluster has no leader, it refuses requests at once. That says nothing about how long an answer may take.
+func TestManyRefusalsDoNotChangeTheTimeout(t *testing.T) {
+	const refusals = 64 // if each of them doubled the timeout, it would overflow to zero
+	var txns atomic.Int32
+	l := tapped(t, testserver.SharedEtcd(t), grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, answer any,
+		cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		if _, ok := request.(*pb.TxnRequest); ok {
+			switch n := txns.Add(1); {
+			case n <= refusals:
+				return status.Error(codes.Unknown, "raft proposal dropped")
+			case n == refusals+1: // a member that hangs
+				began := time.Now()
+				<-ctx.Done()
+				if waited := time.Since(began); waited < 100*time.Millisecond || waited > 15*time.Second {
+					t.Errorf("the request was given up after %v instead of a second", waited)
+				}
+				return ctx.Err()
+			}
+		}
+		return call(ctx, method, request, answer, cc, opts...)
+	}))
+	release(t, acquire(t, l, t.Name()))
+}
