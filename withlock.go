@@ -54,16 +54,16 @@ func WithLock(ctx context.Context, l Locker, name string,
 // withLock is WithLock for a function that needs the lock itself.
 func withLock(ctx context.Context, l Locker, name string, fn func(ctx context.Context, lock Lock) error, opts []Option) (err error) {
 	outer, _ := ctx.Value(sectionKey{}).(*section)
-	if outer.holds(l, name) {
+	s := &section{outer: outer, locker: l, name: name}
+	if wrapper, ok := l.(interface{ Unwrap() Locker }); ok { // that of package elect
+		s.locker = wrapper.Unwrap()
+	}
+	if outer.holds(s.locker, name) {
 		return nestedError(name)
 	}
 	lock, err := l.Acquire(ctx, name, opts...)
 	if err != nil {
 		return err
-	}
-	s := &section{outer: outer, locker: l, name: name}
-	if wrapper, ok := l.(interface{ Unwrap() Locker }); ok { // that of package elect
-		s.locker = wrapper.Unwrap()
 	}
 	inner, cancel := context.WithCancelCause(context.WithValue(ctx, sectionKey{}, s))
 	stop := afterLost(lock, func() {

@@ -81,6 +81,18 @@ func TestRunReturnsWhenTheLeaderReturns(t *testing.T) {
 	require.NoError(t, e.Run(t.Context(), ignore), "Run can be called again after a panic")
 }
 
+func TestRunInsideWithLockDoesNotWaitForItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locker := open(t, mem.NewServer())
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		err := fencelock.WithLock(ctx, locker, "a", func(ctx context.Context, _ fencelock.Token) error {
+			return New(locker, "a").Run(ctx, ignore)
+		})
+		require.ErrorContains(t, err, "inside another WithLock for the same lock")
+	})
+}
+
 func TestRunReturnsWhenItsContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := mem.NewServer()
