@@ -10,6 +10,6 @@ WITH own AS MATERIALIZED (
 	SELECT $1::bytea, $2::text, $3::bigint, CASE WHEN $4::boolean THEN $3 ELSE 0 END FROM own WHERE ours <> ''
 	ON CONFLICT (key) DO UPDATE SET claimed = $3, written = CASE WHEN $4 THEN $3 ELSE f.written END
 	WHERE f.claimed <= $3 AND ($4 IS FALSE OR f.written < $3)
-	RETURNING xmin = pg_current_xact_id()::xid AS top -- else below a savepoint
+	RETURNING xmin = pg_current_xact_id()::xid AS top -- false if the transaction has a savepoint
 )
 SELECT top, set_config('lock_timeout', lock_timeout, true) FROM own LEFT JOIN admitted ON true

@@ -46,9 +46,12 @@ import (
 //
 // # Exceptions
 //
-// TxLock does not take part, because its counter belongs to the caller's transaction. NewLease and NewOptimisticTokens
+// TxLock only reads the epoch, because what it writes belongs to the caller's transaction. NewLease and NewOptimisticTokens
 // wait for the disk. A lease does not look at the epoch: if a name was used for an advisory or row lock before the crash
 // and for a lease after it, the tokens rise only if the clock has not gone back.
+//
+// If an operator cancels a commit that waits for a synchronous standby, PostgreSQL reports success. For that commit, the
+// standby is as good as an asynchronous one.
 //
 // Restored backups, logical copies and asynchronous standbys may lack the last bound. There, tokens rise only if the
 // clock has not gone back. A primary that was cut off from its promoted standby may issue lower tokens for two more

@@ -146,3 +146,20 @@ func TestALoggedEpochIsNotTrusted(t *testing.T) {
 	}, "a session has tried to raise it")
 	require.Equal(t, before, bound())
 }
+
+// TxLock excludes the holders of NewAdvisory, so its number must be greater than their tokens, even than forgotten ones.
+func TestTxLockExceedsTheTokensThatACrashHasForgotten(t *testing.T) {
+	server := testserver.StartPostgres(t, "wal_writer_delay=10s")
+	migrate(t, server)
+	l := locker(t, "advisory", connect(t, server.URL()))
+	var last fencelock.Token
+	for range 10 {
+		last = cycle(t, l, "n")
+	}
+	server.Kill()
+	server.StepClock(-time.Hour)
+	server.Restart()
+	token, err := pg.TxLock(long(t), begin(t, connect(t, server.URL())), "n")
+	require.NoError(t, err)
+	require.Greater(t, fencelock.Token(token), last)
+}

@@ -22,6 +22,9 @@ type TxToken int64
 // connection and ends tx. With fencelock.Wait(0) it makes one attempt. If somebody else has the lock, the error matches
 // fencelock.ErrHeld and tx can go on.
 //
+// The wait is an ordinary statement of tx. So your lock_timeout and statement_timeout also end it, and CREATE INDEX
+// CONCURRENTLY waits for it.
+//
 // The lock cannot be lost while tx can still commit, so writes in tx need no fence if only TxLock locks that name. TxLock
 // works behind poolers.
 //
