@@ -33,14 +33,18 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, opts ...fencelock.Option) 
 		return err
 	}
 	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		// The timeouts of the role may be too short to wait for another process.
+		if _, err := tx.Exec(ctx, "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0"); err != nil {
+			return err
+		}
 		// Only one at a time, because CREATE TABLE IF NOT EXISTS fails if another process does the same at this moment.
-		turn := sqlkit.KeyOf("fencelock: migrate").Int64()
-		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgx.QueryExecModeExec, turn); err != nil {
+		number := sqlkit.KeyOf("fencelock: migrate").Int64()
+		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgx.QueryExecModeExec, number); err != nil {
 			return err
 		}
 		missing := false
-		err := tx.QueryRow(ctx, "SELECT to_regclass($1) IS NULL OR to_regclass($2) IS NULL OR to_regclass($3) IS NULL OR to_regclass($4) IS NULL",
-			pgx.QueryExecModeExec, db.t.locks, db.t.rows, db.t.fences, db.t.queues).Scan(&missing)
+		err := tx.QueryRow(ctx, "SELECT bool_or(to_regclass(name) IS NULL) FROM unnest($1::text[]) AS name",
+			pgx.QueryExecModeExec, db.t.all).Scan(&missing)
 		if err != nil || !missing {
 			return err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/sqlkit"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
@@ -137,6 +138,33 @@ func TestMigrateAllAtOnce(t *testing.T) {
 	mere := connect(t, server.URL(), func(c *pgxpool.Config) { c.ConnConfig.User = "user_of_tables_" + fmt.Sprint(os.Getpid()) })
 	require.NoError(t, pg.Migrate(long(t), mere))
 	mere.Close()
+}
+
+func TestMigrateCreatesEveryMissingTable(t *testing.T) {
+	server := database(t)
+	const list = "SELECT tablename FROM pg_tables WHERE tablename LIKE 'fencelock%' ORDER BY 1"
+	tables := server.Strings(list)
+	require.NotEmpty(t, tables)
+	for _, table := range tables {
+		server.Exec("DROP TABLE " + table)
+		migrate(t, server)
+		require.Equal(t, tables, server.Strings(list))
+	}
+}
+
+func TestMigrateWaitsForAnotherWhateverTheLockTimeoutIs(t *testing.T) {
+	server := database(t)
+	other := begin(t, connect(t, server.URL()))
+	_, err := other.Exec(long(t), "SELECT pg_advisory_xact_lock($1)", sqlkit.KeyOf("fencelock: migrate").Int64())
+	require.NoError(t, err)
+	pool, result := connect(t, server.URL(), param("lock_timeout", "10ms")), make(chan error, 1)
+	go func() { result <- pg.Migrate(long(t), pool) }()
+	eventually(t, func() bool {
+		return len(result) > 0 || len(server.Strings(`SELECT pid FROM pg_stat_activity
+			WHERE datname = current_database() AND wait_event = 'advisory' AND query_start < now() - interval '100 ms'`)) > 0
+	}, "Migrate has failed, or has waited for longer than the timeout")
+	require.NoError(t, other.Rollback(long(t)))
+	require.NoError(t, <-result)
 }
 
 func TestDDLIsTheSchemaFile(t *testing.T) {

@@ -45,9 +45,9 @@ func TablePrefix(p string) fencelock.Option {
 // tables knows the names of the tables as SQL spells them. It is not changed once
 // made.
 type tables struct {
-	locks, rows, fences string
-	queues              string            // the last one that schema.sql creates
-	statements          map[string]string // by file
+	rows, fences, queues string
+	all                  []string          // every table of schema.sql
+	statements           map[string]string // by file
 }
 
 // known keeps the tables that were used, by the names they are for: a fence is
@@ -87,9 +87,13 @@ func newTables(set option.Set) (*tables, error) {
 		}
 		return id.Sanitize()
 	}
-	t := &tables{locks: quote("locks"), rows: quote("rows"), fences: quote("fences"), queues: quote("queues"), statements: make(map[string]string)}
-	names := strings.NewReplacer("fencelock_locks", t.locks, "fencelock_rows", t.rows, "fencelock_fences", t.fences,
-		"fencelock_bound", quote("bound"), "fencelock_epoch", quote("epoch"), "fencelock_queues", t.queues)
+	t := &tables{rows: quote("rows"), fences: quote("fences"), queues: quote("queues"), statements: make(map[string]string)}
+	var replacements []string
+	for _, table := range []string{"locks", "rows", "fences", "bound", "epoch", "queues"} {
+		t.all = append(t.all, quote(table))
+		replacements = append(replacements, defPrefix+table, quote(table))
+	}
+	names := strings.NewReplacer(replacements...)
 	entries, err := files.ReadDir(".")
 	if err != nil {
 		return nil, err
