@@ -205,7 +205,7 @@ func TestTxLockRefusesWhatItCannotDo(t *testing.T) {
 		require.ErrorContains(t, err, "nil")
 	}
 	tx := begin(t, connect(t, database(t).URL()))
-	for _, o := range []fencelock.Option{fencelock.TTL(time.Second), fencelock.Wait(time.Second), fencelock.Passes(1), fencelock.MinToken(1)} {
+	for _, o := range []fencelock.Option{fencelock.TTL(time.Second), fencelock.Wait(time.Second), fencelock.Passes(1), fencelock.MinToken(1), fencelock.Holder("x")} {
 		_, err := pg.TxLock(long(t), tx, "n", o)
 		require.Error(t, err)
 	}

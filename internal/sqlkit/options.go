@@ -17,7 +17,7 @@ func Only(backend, what string, opts []fencelock.Option, fields option.Field, ow
 	}
 	for f, name := range map[option.Field]string{
 		option.TTL: "TTL", option.Wait: "Wait", option.Backoff: "Backoff", option.Passes: "Passes",
-		option.Observe: "Observe", option.Prefix: "Prefix",
+		option.Observe: "Observe", option.Prefix: "Prefix", option.Holder: "Holder",
 	} {
 		if set.Given(f) && fields&f == 0 {
 			return set, fmt.Errorf("fencelock: %s.%s: option %s is not allowed here", backend, what, name)
