@@ -41,6 +41,7 @@ if not token or token - min < 0 then
   if token >= 2^53 then return 'full' end
   token = string.format('%.0f', token)
   if previousHolder then redis.call('HSET', state, 'lost', previousHolder) end
+  if previousHolder and not value then redis.call('DEL', queue) end -- its waiters may be frozen, too; see acquire.lua
   redis.call('HSET', state, 'counter', token)
 end
 redis.call('PEXPIRE', state, 615600000) -- each time, because the counter does not change while the lock is shared

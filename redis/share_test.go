@@ -164,3 +164,17 @@ func TestSharedIsRefusedOnACluster(t *testing.T) {
 	require.ErrorIs(t, err, errors.ErrUnsupported)
 	require.ErrorContains(t, err, `acquire "n": option Shared: redis: on a cluster`)
 }
+
+// If a holder was frozen until its lock expired, those in the queue may be frozen, too. Each would block the lock for a TTL.
+func TestASharedLockIsNotPassedToTheWaitersOfAnExpiredOne(t *testing.T) {
+	d, s := startDriver(t)
+	ctx, holder, waiter, reader := testlock.Long(t), attempt("1", false), attempt("2", false), attempt("3", true)
+	mustTry(t, d, holder)
+	a, err := d.ask(ctx, waiter, reserve)
+	require.NoError(t, err)
+	require.Equal(t, "queued", a.kind)
+	s.Do("DEL", holder.Key) // as if it had expired
+
+	require.NoError(t, d.Release(ctx, reader, mustTry(t, d, reader)))
+	require.Nil(t, s.Do("GET", holder.Key))
+}
