@@ -322,3 +322,17 @@ func TestEachHolderHasItsOwnText(t *testing.T) {
 	refusal, status = text()
 	require.Equal(t, []string{"", ""}, []string{refusal, status})
 }
+
+func TestStatusCountsNoCrashedWaiters(t *testing.T) {
+	n, now := newScriptNode(t), clockNow()
+	n.driver.waiters.channel = n.key // only this test subscribes to it
+	stop, err := n.Subscribe(within(t, generous), n.key, func(string) {})
+	require.NoError(t, err)
+	n.acquire(attemptID(1), block{now, now})
+	n.acquire(attemptID(2), block{now + 1, now + 1}, "1")
+	n.server.Do("PERSIST", n.keys()[2]) // as if other waiters kept the queue alive
+	isListed := func() bool { return strings.Contains(n.run(statusScript.Call(n.keys())).Value.(string), attemptID(2)) }
+	require.True(t, isListed())
+	stop()
+	eventually(t, generous, "the waiter is no longer listed", func() bool { return !isListed() })
+}

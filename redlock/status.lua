@@ -6,7 +6,10 @@
 -- wait, each with a comma, and what the lock contains. If the text of its holder is known, it follows.
 local waiting = ''
 for _, entry in ipairs(redis.call('ZRANGE', KEYS[3], 0, -1)) do
-  waiting = waiting .. string.sub(entry, 1, 32) .. ','
+  -- A process that has crashed is no longer subscribed to its channel. If we are not allowed to ask, it counts.
+  if redis.pcall('PUBSUB', 'NUMSUB', string.sub(entry, 33))[2] ~= 0 then
+    waiting = waiting .. string.sub(entry, 1, 32) .. ','
+  end
 end
 local counter = redis.call('HGET', KEYS[2], 'counter') or '0'
 local lock = redis.call('GET', KEYS[1]) or ''
