@@ -68,8 +68,8 @@
 //
 // # Backends
 //
-// Each backend is a separate package that uses the client you already have. Import only the one you
-// need:
+// Each backend is a separate package. All but zk use the client that you already have. Import only
+// the one you need:
 //
 //   - redis: one Redis or Valkey server, Sentinel, or Cluster
 //   - redlock: a majority of independent Redis servers

@@ -2,7 +2,7 @@
 //
 //	client, err := clientv3.New(clientv3.Config{
 //		Endpoints:            []string{"etcd1:2379", "etcd2:2379", "etcd3:2379"},
-//		DialKeepAliveTime:    5 * time.Second,
+//		DialKeepAliveTime:    10 * time.Second,
 //		DialKeepAliveTimeout: 2 * time.Second,
 //	})
 //	...
@@ -64,7 +64,8 @@
 //   - If etcd requires a password, the permission to read and write all keys that begin with the prefix.
 //   - The addresses of all members. If a client knows only one address for all of them, such as that of a Kubernetes
 //     Service, it has only one connection. If the member behind it hangs, the client needs DialKeepAliveTime plus
-//     DialKeepAliveTimeout to notice, and loses all locks with a shorter TTL.
+//     DialKeepAliveTimeout to notice, and gRPC raises the first to at least 10 seconds. Make the TTL twice as long as
+//     that sum. Otherwise locks can be lost.
 //   - These two settings also help if a client knows all members. Without them, each member that hangs can delay a
 //     request by a second or more.
 //

@@ -43,7 +43,7 @@ func ExampleNew() {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: members, // their addresses, such as etcd1:2379
 		// With these two settings, the client notices a member that hangs.
-		DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
+		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
 	})
 	if err != nil {
 		log.Fatal(err)

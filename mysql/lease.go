@@ -22,6 +22,9 @@ import (
 // few milliseconds to 50 ms. If the option Backoff sets a shortest pause of more than 50 ms, a process may miss its turn, and then
 // it has to wait longer.
 //
+// The Locker asks only once whether autocommit is on. If that setting of the server can change, put autocommit=1 in the DSN.
+// Otherwise the server may undo a grant, and the lock has two holders.
+//
 // NewLease sends nothing yet. The pool must be allowed more than one connection.
 func NewLease(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {
 	return open("NewLease", db, opts, newLeases)
@@ -71,7 +74,7 @@ func (d *leases) change(ctx context.Context, statement string, v values) (result
 }
 
 // leaseTable implements sqllease.Table. Each change is one statement, because a process that is stopped in the middle of a
-// longer transaction would keep the row locked.
+// longer transaction would keep the row locked. Only with autocommit=0 does a COMMIT have to follow.
 type leaseTable struct{ *leases }
 
 func valuesOf(a sqllease.Attempt) values {

@@ -27,7 +27,7 @@ func NewTokens(db *sql.DB, opts ...fencelock.Option) (*Tokens, error) {
 	return newTokens("NewTokens", db, opts, (*Tokens).nextByUpdate)
 }
 
-// NewOptimisticTokens returns a source that does not wait for row locks. Next reads the counter, and then changes it if
+// NewOptimisticTokens returns a source that locks no row between two statements. Next reads the counter, and changes it if
 // nobody else has changed it in the meantime. Otherwise it tries again until ctx ends. This suits databases that soon end
 // statements that wait for a row lock, as distributed ones do. It uses the same counters as NewTokens.
 func NewOptimisticTokens(db *sql.DB, opts ...fencelock.Option) (*Tokens, error) {

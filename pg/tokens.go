@@ -29,7 +29,7 @@ func NewTokens(pool *pgxpool.Pool, opts ...fencelock.Option) (*Tokens, error) {
 }
 
 // NewOptimisticTokens returns a source that reads the counter and raises it if nobody else has done so in the meantime.
-// It repeats this until it succeeds or ctx ends. Use it where a call must not wait for row locks. If many processes
+// It repeats this until it succeeds or ctx ends. It locks no row between the read and the write. If many processes
 // need tokens for the same name, NewTokens is faster. You can use both together.
 func NewOptimisticTokens(pool *pgxpool.Pool, opts ...fencelock.Option) (*Tokens, error) {
 	return newTokens("NewOptimisticTokens", pool, opts, nextOptimistic)

@@ -21,8 +21,8 @@ import (
 // Fence protects data in Redis from holders that have lost their lock. It implements [fencelock.Fence] and is safe for
 // concurrent use. The tokens may come from any backend.
 //
-// A write that you have given up never overwrites a later one of the same Fence, even if the client sends it again. So use
-// one Fence for all writes of a process.
+// A write that you have given up never overwrites a later one of the same Fence, even if the client sends it again within
+// five minutes. So use one Fence for all writes of a process.
 //
 // The greatest token is stored in one key per name, which has no TTL. The server must keep that key as reliably as
 // the data: it must not evict keys or lose acknowledged writes.

@@ -55,7 +55,8 @@
 //     for that. If the process dies, the lock is free after the TTL.
 //   - [fencelock.Shared] works. If all who share a lock die, their token stays on the server until somebody gets the lock alone.
 //     It is one small node.
-//   - [fencelock.Holder] needs no further request, except when the lock is taken. Then one read finds out who has it.
+//   - [fencelock.Holder] needs no further request, except when the lock is taken. Then one read finds out who has it. A
+//     waiter repeats that read now and then.
 //
 // # What it needs
 //

@@ -26,7 +26,7 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 	}
 	config := clientv3.Config{
 		Endpoints: a.ports("2379"), DialTimeout: defTimeout, TLS: encryption,
-		DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 2 * time.Second, // to notice a member that hangs
+		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 2 * time.Second, // to notice a member that hangs
 		Logger: zap.NewNop(), // the client prints errors that it also returns
 	}
 	if a.user != nil {

@@ -16,8 +16,9 @@ const heartbeatsPerTimeout = 6
 // write.
 func (s *Session) replyTimeout() time.Duration { return s.Timeout() / 5 }
 
-// Heartbeat lets the leader check that the session is alive and that all nodes exist. It does not wait behind other calls.
-// It returns when the request was sent. If a node is missing, missing is the index of the first one, and otherwise -1.
+// Heartbeat lets the leader check that the session is alive and that all nodes exist. It skips the calls that wait for their
+// turn, but not those that have been sent. sent is the time at which its own request was sent. If a node is missing,
+// missing is the index of the first one, and otherwise -1.
 //
 // The request is a write that changes nothing. A read would prove nothing: a server that has lost its leader still says that a
 // node exists when the leader has long ended the session.
