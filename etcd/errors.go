@@ -31,7 +31,7 @@ func hadNoEffect(err error) bool {
 }
 
 // isTemporary reports whether a request failed because a member restarts or the cluster changes its leader. For a request that
-// was dropped at that moment, the server has no error code of its own.
+// was dropped at that moment, the server has no separate error code.
 func isTemporary(err error) bool {
 	return code(err) == codes.Unavailable || strings.Contains(err.Error(), "raft proposal dropped")
 }

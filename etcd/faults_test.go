@@ -46,10 +46,10 @@ func answers(f func(request, answer any)) grpc.DialOption {
 	})
 }
 
-// deaf is a stream that keeps the events of watches to itself.
-type deaf struct{ grpc.ClientStream }
+// eventDropper is a stream that drops the events of watches.
+type eventDropper struct{ grpc.ClientStream }
 
-func (d deaf) RecvMsg(m any) error {
+func (d eventDropper) RecvMsg(m any) error {
 	for {
 		err := d.ClientStream.RecvMsg(m)
 		if resp, ok := m.(*pb.WatchResponse); err != nil || !ok || len(resp.Events) == 0 {
@@ -69,7 +69,7 @@ func TestAWaiterNeedsNoNotification(t *testing.T) {
 		cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
 	) (grpc.ClientStream, error) {
 		s, err := open(ctx, desc, cc, method, opts...)
-		return deaf{s}, err
+		return eventDropper{s}, err
 	}), fencelock.TTL(3*time.Second))
 	lock := acquire(t, open(t, one(e)), "n")
 	got := wants(t, c, l, "n")

@@ -39,7 +39,7 @@ func TestAReleaseWakesOneWaiter(t *testing.T) {
 
 // A watch from a revision that is there already would be served every 100 ms
 // only. A busy machine needs more than one round to show that it is not.
-func TestAHandOffIsToldAtOnce(t *testing.T) {
+func TestTheNextWaiterIsNotifiedAtOnce(t *testing.T) {
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
 	turns := [2]*etcd.Locker{open(t, one(e)), open(t, one(e))}

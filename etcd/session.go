@@ -46,8 +46,8 @@ type session struct {
 	watches      context.Context // nil if the next watch needs a new one
 	closeWatches context.CancelFunc
 	watchedAt    time.Time      // when the server last confirmed a watch
-	streams      int            // how many there have been
-	openers      sync.WaitGroup // goroutines
+	streams      int            // how many watch streams have been opened
+	openers      sync.WaitGroup // the goroutines that open a watch stream
 }
 
 func (d *driver) newSessionLocked(seconds int64) *session {

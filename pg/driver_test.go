@@ -435,7 +435,7 @@ func TestBlocksDoNotRunAheadOfTheClock(t *testing.T) {
 	require.Equal(t, []string{"t"}, ahead)
 }
 
-// S13: under a stricter default, a collision is the server's "try again", and no
+// With a stricter isolation level, the server reports a collision as a serialization failure. The driver retries, so no
 // caller sees it.
 func TestCollisionsAreTriedAgain(t *testing.T) {
 	for _, level := range []string{"repeatable read", "serializable"} {

@@ -1,7 +1,7 @@
 -- Gives a lock to an attempt if it is free. If it is not, the attempt can wait in the queue.
 --
 -- KEYS: lock, state, queue, cancelled (see the package comment)
--- ARGV: attempt, TTL in ms, number of tokens, the token that they must exceed; to wait also: how (see queue.go), and the channel
+-- ARGV: attempt, TTL in ms, number of tokens, the token that they must exceed; to wait also: mode (see queue.go), and the channel
 --
 -- Replies:
 --   granted FIRST LAST      the tokens

@@ -31,11 +31,11 @@ type vote struct {
 	text   string          // what its process says about itself, if it is known
 }
 
-// greatest is the token that the next proposal has to exceed at this node. If the node remembers none, that depends on its
-// clock, which goes on until the proposal arrives. A minute is enough.
+// greatest is the token that the next proposal has to exceed at this node. A node that remembers no token accepts only
+// tokens above its clock minus a day. That limit rises while the proposal is on its way, so we add a minute.
 func (v vote) greatest() fencelock.Token {
 	if v.counter == 0 {
-		return v.now - day + day/24/60
+		return v.now - day + minute
 	}
 	return v.counter
 }

@@ -12,6 +12,7 @@ import (
 // clocks reach it in the year 2255.
 const (
 	maxToken = fencelock.Token(1<<53 - 1)
+	minute   = fencelock.Token(time.Minute / time.Microsecond)
 	day      = fencelock.Token(24 * time.Hour / time.Microsecond)
 )
 

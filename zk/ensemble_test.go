@@ -36,7 +36,7 @@ func TestEnsemble(t *testing.T) {
 		t.Fatal("no election was quick enough")
 	})
 
-	// Another member takes the session over in time, or the holder is told.
+	// Another member takes the session over in time, or the holder is notified.
 	t.Run("MemberOfTheSessionPaused", func(t *testing.T) {
 		member, c := e.Follower(), client(t, e.Leader().Addr())
 		const ttl = 4 * time.Second
@@ -48,7 +48,7 @@ func TestEnsemble(t *testing.T) {
 		member.Pause()
 		why := lost(t, stuck)
 		require.Equal(t, fencelock.Expired, why.Reason)
-		require.Len(t, queue(t, c, "stuck"), 1, "told before it is let go")
+		require.Len(t, queue(t, c, "stuck"), 1, "the holder is notified before the server deletes its node")
 		next := acquire(t, open(t, others(e, member), fencelock.TTL(ttl)), "stuck")
 		require.Greater(t, next.Token(), stuck.Token())
 		release(t, next)
@@ -73,7 +73,7 @@ func killUnderAHeldLock(t *testing.T, e *testserver.ZooKeepers, leader *testserv
 	elected = time.Since(start)
 	c := client(t, rest...)
 	got := wants(t, c, open(t, rest, fencelock.TTL(ttl)), "n")
-	// Until it is told, or valid for longer than by a heartbeat of before.
+	// Wait until the holder is notified, or a new heartbeat extends the lock.
 	eventually(t, func() bool { return lock.Err() != nil || lock.Valid() > ttl/2-time.Since(start) }, "lost or renewed")
 	err = lock.Err()
 	require.Empty(t, got, "two holders")
@@ -102,7 +102,7 @@ func TestFollowerCutOffFromItsLeader(t *testing.T) {
 	e.CutOff(member)
 	why := lost(t, lock)
 	require.Equal(t, fencelock.Expired, why.Reason)
-	require.Len(t, queue(t, c, "cut"), 1, "told before it is let go")
+	require.Len(t, queue(t, c, "cut"), 1, "the holder is notified before the server deletes its node")
 	eventually(t, func() bool { return len(queue(t, c, "cut")) == 0 }, "the leader ends the session")
 	if exists, _, err := there.Exists(node); err == nil { // else the member has noticed, on a busy machine
 		require.True(t, exists, "that reads prove nothing is what this test is about")

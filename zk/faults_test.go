@@ -193,7 +193,7 @@ func TestASessionThatExpiredIsReplaced(t *testing.T) {
 		lock := acquire(t, l, "n")
 		p.Drop(testserver.Both)
 		why := lost(t, lock)
-		require.Len(t, queue(t, c, "n"), 1, "told before the server lets it go")
+		require.Len(t, queue(t, c, "n"), 1, "the holder is notified before the server deletes its node")
 		require.Contains(t, []fencelock.Reason{fencelock.Expired, fencelock.SessionGone}, why.Reason)
 		next := acquire(t, open(t, one(z), fencelock.TTL(ttl)), "n")
 		require.Greater(t, next.Token(), lock.Token())

@@ -55,8 +55,8 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 	})
 }
 
-// inspect calls f with the session of the locks. If there is none, or if it ends in the meantime, f gets a session of its
-// own. It accepts any timeout, because it holds no locks.
+// inspect calls f with the session of the locks. If there is none, or if it ends in the meantime, f gets its own
+// session. It accepts any timeout, because it holds no locks.
 func (d *driver) inspect(ctx context.Context, f func(*zksession.Session) error) error {
 	d.mu.Lock()
 	s := d.session

@@ -289,7 +289,7 @@ func TestAWaiterWhoseNodeIsDeletedQueuesAgain(t *testing.T) {
 	release(t, receive(t, got))
 }
 
-// No herd: a release is told to one of those who wait.
+// A release notifies only one waiter.
 func TestAReleaseWakesOneWaiter(t *testing.T) {
 	t.Parallel()
 	const waiters = 50

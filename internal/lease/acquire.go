@@ -19,8 +19,8 @@ const (
 	failed                 // neither; some waiters may have got an error, and if others are left, try again at once
 )
 
-// maxExpiredGrants is how many grants in a row may expire or be lost before they arrive. Then the waiters get an error. Without
-// this limit, Acquire would never return if the TTL is too short for the server.
+// maxExpiredGrants is how many grants may expire or be lost before they arrive, with no good one in between. Then all waiters
+// get an error. Without this limit, Acquire would never return if the TTL is too short for the server.
 const maxExpiredGrants = 5
 
 var errGrantExpired = errors.New("the lock expired before the server's reply arrived; the TTL may be too short for this server")
@@ -159,7 +159,7 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 		} else if w.try {
 			e.finishLocked(w, nil, err)
 		}
-	case err == nil: // it was made for a waiter that has left, and does not suit the next one
+	case err == nil: // the grant was undone: its waiter has left, and its TTL or token does not suit the next one
 	case held != nil:
 		if w.try {
 			e.finishLocked(w, nil, &fencelock.HeldError{Name: e.name, Holder: e.heldBy, For: held.For})

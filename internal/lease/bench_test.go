@@ -23,7 +23,7 @@ func BenchmarkSolo(b *testing.B) {
 	}
 }
 
-// Many goroutines, each on a name of its own.
+// Many goroutines, each with its own name.
 func BenchmarkPar(b *testing.B) {
 	l := benchLocker(b)
 	var wg sync.WaitGroup
@@ -43,7 +43,7 @@ func BenchmarkPar(b *testing.B) {
 	wg.Wait()
 }
 
-// Goroutines of one process on one name: nearly all holds are passed on.
+// Goroutines of one process on one name: nearly all locks are passed on.
 func BenchmarkHot(b *testing.B) {
 	l := benchLocker(b)
 	b.ReportAllocs()

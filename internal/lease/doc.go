@@ -14,7 +14,8 @@
 //	acquiring ───────────► leased ─────────────────► releasing
 //	 ▲   │                  │  ▲ │                       │
 //	 │   │ the last waiter  │  └─┘ released, and         │ the release call
-//	 │   │ has left    lost │      passed on             │ has returned
+//	 │   │ has left         │      passed on             │ has returned
+//	 │   │             lost │                            │
 //	 │   ▼                  ▼                            ▼
 //	 │  forgotten ◄── no ── is anybody here still waiting?
 //	 │                          │
@@ -42,11 +43,16 @@
 // # What happens when a lock is lost while others are waiting
 //
 // The holder is notified: Lost is closed, and the context that WithLock gave to its function ends. The next holder does not
-// wait until the old one has stopped; the fencing token protects the data from its late writes. At the same time, a
-// goroutine makes sure that nothing of the old lease remains on the server, unless the server itself has reported the
-// loss. Another goroutine makes a new attempt for the local waiters, in their order. Until the lock is free, the attempt
-// waits in the server's queue or is repeated. Most errors go to everyone who called Acquire before the attempt began. Later
-// callers get a new attempt.
+// wait until the old one has stopped; the fencing token protects the data from its late writes. The waiters do not get the
+// holder's error. Two goroutines start at the same time:
+//
+//   - If the server may still have the old lease (the reasons Expired, Closed and SessionGone), one of them removes it.
+//   - The other makes a new attempt for the first waiter. Until the lock is free, the attempt waits in the server's queue or is
+//     repeated. At first, our own old lease may be in its way.
+//
+// If the new attempt fails, all who called Acquire before it began get its error, and later callers get another attempt. The
+// exceptions are errors that the driver marks as Temporary or Unfit, ErrRegressed, and grants that were lost on their way; see
+// Locker.attempt. A waiter whose lock is lost before it wakes up waits again, behind the others.
 //
 // If the lock is lost because the Locker was closed, the waiters get ErrClosed.
 //

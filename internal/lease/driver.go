@@ -60,7 +60,7 @@ type Driver interface {
 	//   - ErrHeld: somebody else has the lock. The attempt has left nothing on the server. A *HeldError may say for how
 	//     long the lock is held; the engine adds the name.
 	//   - ErrLost: the server does not know this attempt any more, so it can no longer succeed. Acquire makes a new one, and
-	//     returns an error if that happens five times in a row. TryAcquire returns an error at once.
+	//     returns an error if that happens five times without a grant. TryAcquire returns an error at once.
 	//   - Any other error may mean that the server has granted the lock. The engine then calls Undo, unless the error is
 	//     marked by Definite or Unfit.
 	Try(ctx context.Context, r Request) (Grant, error)
@@ -111,7 +111,7 @@ type Keeper interface {
 
 // Sharer is a Driver that can grant shared locks, for the option Shared. The engine refuses the option for all others.
 //
-// At any time, a name has any number of shared locks or one exclusive lock. Each shared lock is an attempt of its own, with
+// At any time, a name has any number of shared locks or one exclusive lock. Each shared lock is a separate attempt, with
 // its own TTL: it is renewed, released and undone like an exclusive one. In all these calls, Request.Shared is true. The
 // driver must keep these rules:
 //

@@ -35,8 +35,8 @@ type entry struct {
 	lease         *lease             // while leased
 
 	heldElsewhere bool          // the server last refused us, perhaps because of our own old lease
-	heldUntil     time.Time     // when that process loses the lock unless it renews it
-	heldBy        string        // its option Holder, or "" if unknown
+	heldUntil     time.Time     // when the lease that is in our way expires, unless it is renewed
+	heldBy        string        // the option Holder of that lease, or "" if unknown
 	lastHeldHere  time.Time     // when this process last released or lost the lock
 	yieldFor      time.Duration // how long to leave the lock to other processes before the next attempt
 	expiredGrants int           // how many grants have expired or been lost before they arrived, since the last good one

@@ -18,7 +18,7 @@ type eventQueue struct {
 
 	mu      sync.Mutex
 	queue   []queuedEvent
-	dropped int           // since the last event that was queued
+	dropped int           // how many were dropped since the last event that was queued
 	drained chan struct{} // closed when all events have been delivered; nil if there are none
 }
 

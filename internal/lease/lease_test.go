@@ -22,7 +22,7 @@ func TestDeadlineCountsFromTheSending(t *testing.T) {
 		require.Equal(t, ttl-safetyMargin(ttl)-time.Since(sent), k.Valid())
 		s.on("renew", hang)
 		<-k.Lost()
-		require.Equal(t, ttl-safetyMargin(ttl), time.Since(sent), "told at the deadline, before the server can let it expire")
+		require.Equal(t, ttl-safetyMargin(ttl), time.Since(sent), "the holder is notified at the deadline, before the server can let it expire")
 		var lost *fencelock.LostError
 		require.ErrorAs(t, k.Err(), &lost)
 		require.Equal(t, fencelock.LostError{Name: "a", Token: k.Token(), Reason: fencelock.Expired}, *lost)
@@ -242,7 +242,7 @@ func TestARenewalAndAReleaseMayCross(t *testing.T) {
 		free(t, k)
 		time.Sleep(ttl)
 		require.False(t, isLost(k))
-		require.Zero(t, renewals, "of a hold that has been released")
+		require.Zero(t, renewals, "a released lock is not renewed")
 
 		// The renewal is due, but not sent yet.
 		k = acquire(t, l, "a")

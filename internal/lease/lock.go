@@ -30,7 +30,7 @@ type lock struct {
 	keepUntil    time.Time // until then, the lock stays taken even if it is released
 	heldByEngine bool      // the caller has released the lock, and the engine holds it until the time set by MinHold is over
 
-	// Of the call of Acquire, for events.
+	// Details of the call of Acquire, for events.
 	ctx    context.Context
 	start  time.Time
 	passed bool // the lease came from another goroutine of this process

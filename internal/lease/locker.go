@@ -123,7 +123,7 @@ func (l *Locker) checkShared() error {
 	return unsupported{fmt.Errorf("option Shared: %w", why)}
 }
 
-// unsupported is an error that matches errors.ErrUnsupported, but has a text of its own.
+// unsupported is an error that matches errors.ErrUnsupported, but has its own text.
 type unsupported struct{ error }
 
 func (e unsupported) Is(target error) bool { return target == errors.ErrUnsupported }

@@ -26,7 +26,7 @@ func passing(t *testing.T, s *server, l *Locker, k fencelock.Lock, opts ...fence
 	return s.count("try") == before
 }
 
-func TestAHoldIsPassedOnlyToWhomItCanServe(t *testing.T) {
+func TestALeaseIsPassedOnlyToWhomItCanServe(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		require.True(t, passing(t, s, l, acquire(t, l, "a")))
 		require.False(t, passing(t, s, l, acquire(t, l, "a"), fencelock.Passes(0)))
@@ -39,7 +39,7 @@ func TestAHoldIsPassedOnlyToWhomItCanServe(t *testing.T) {
 	})
 }
 
-func TestAHoldWithLessThanHalfItsTTLIsNotPassed(t *testing.T) {
+func TestALeaseWithLessThanHalfItsTTLIsNotPassed(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		s.on("renew", hang)
 		s.delay(0, ttl*6/10)
@@ -121,7 +121,7 @@ func TestATurnIsLongerWhereHandingOverIsSlow(t *testing.T) {
 	}
 }
 
-func TestThoseInLineWhenATurnBeganAreServedInIt(t *testing.T) {
+func TestThoseWaitingWhenATurnBeganAreServedInIt(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		other := newLocker(t, s)
 		k := acquire(t, other, "a")

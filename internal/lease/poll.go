@@ -11,7 +11,7 @@ import (
 type poller struct {
 	l       *Locker
 	e       *entry
-	longest time.Duration // of the next pause
+	longest time.Duration // the upper limit of the next pause
 	wake    <-chan struct{}
 	cancel  context.CancelFunc // ends the subscription to wake-ups
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // renewals are the leases of a Locker in the order in which they have to be looked at. They share one timer, which
-// renews all that are due soon in one batch. With a timer for each lease, each would be renewed by a goroutine of its
-// own, which takes twice the CPU time. Locker.mu protects them.
+// renews all that are due soon in one batch. With a timer for each lease, each would be renewed by its own
+// goroutine, which takes twice the CPU time. Locker.mu protects them.
 type renewals struct {
 	heap  []*lease
 	timer *time.Timer

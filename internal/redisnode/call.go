@@ -58,15 +58,15 @@ type Result struct {
 	Replicas int // how many replicas have confirmed it, see RunAndWait
 }
 
-// passing are the beginnings of server errors that go away by themselves.
-var passing = []string{"LOADING", "TRYAGAIN", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "BUSY", "max number of clients"}
+// temporaryErrors are the beginnings of server errors that go away by themselves.
+var temporaryErrors = []string{"LOADING", "TRYAGAIN", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "BUSY", "max number of clients"}
 
 // IsAnswer reports whether err is the server's own error, such as NOPERM or WRONGTYPE, and does not go away by itself.
 // Then there is no point in repeating the call.
 func IsAnswer(err error) bool {
 	var answer redis.Error
 	return errors.As(err, &answer) && !errors.Is(err, redis.Nil) &&
-		!slices.ContainsFunc(passing, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
+		!slices.ContainsFunc(temporaryErrors, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }
 
 // Words returns the words of the reply, which must be at least so many.
