@@ -21,7 +21,7 @@ type Option func(*option.Set)
 // A living holder renews its lock every third of the TTL. So the TTL does not limit how long a lock
 // can be held. It only limits how long others wait after a holder has died.
 //
-// ZooKeeper limits the TTL, and may notice a death one tick of its clock later; see zk.New.
+// ZooKeeper limits the TTL, and may notice a death one tick of its clock later; see package zk.
 func TTL(d time.Duration) Option {
 	return func(s *option.Set) { s.TTL = d; s.Give(option.TTL) }
 }

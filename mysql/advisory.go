@@ -28,7 +28,7 @@ import (
 // NewAdvisory does not work with a Galera cluster, with a replication group that has several primaries, or behind a proxy that
 // shares connections between clients. The name on the server is the SHA-256 of prefix and name, in lower-case hex.
 func NewAdvisory(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {
-	return open("NewAdvisory", db, append(opts[:len(opts):len(opts)], fixTTL), func(s settings) style {
+	return open("NewAdvisory", db, append(opts[:len(opts):len(opts)], fixTTL), func(s settings) lockDriver {
 		return newSessions(s, advisoryMethod{}, freeAdvisory)
 	})
 }
@@ -44,7 +44,7 @@ func (m advisoryMethod) lock(ctx context.Context, c *conn, r lease.Request, wait
 
 // createTokens uses the session that has the lock. If the session has ended, it cannot create tokens.
 func (advisoryMethod) createTokens(ctx context.Context, c *conn, r lease.Request) (lease.Grant, error) {
-	return c.mint(ctx, retryingConn{c}, c.tokenRequest(r))
+	return c.issueTokens(ctx, retryingConn{c}, c.tokenRequest(r))
 }
 
 func (m advisoryMethod) unlock(ctx context.Context, c *conn, r lease.Request) error {
@@ -59,7 +59,7 @@ func (c *conn) tokenRequest(r lease.Request) values {
 type retryingConn struct{ *conn }
 
 func (c retryingConn) exec(ctx context.Context, text string) (result uint64, err error) {
-	err = sqlkit.Retry(ctx, again, func() error {
+	err = sqlkit.Retry(ctx, isRetryable, func() error {
 		result, err = c.conn.exec(ctx, text)
 		return err
 	})
@@ -84,7 +84,7 @@ func (c *conn) tryGetLock(ctx context.Context, name string, wait time.Duration) 
 		if err == nil {
 			err = granted(got)
 		}
-		if err != errNoAnswer && !interrupted(err) && !again(err) {
+		if err != errNoAnswer && !interrupted(err) && !isRetryable(err) {
 			return err
 		}
 		if !sleep(ctx, pause) {

@@ -9,7 +9,7 @@ import (
 
 // column returns the only column of the result.
 func (p pool) column(ctx context.Context, text string) (all []string, err error) {
-	err = sqlkit.Retry(ctx, again, func() error {
+	err = sqlkit.Retry(ctx, isRetryable, func() error {
 		all, err = column(ctx, p.db, text)
 		return err
 	})

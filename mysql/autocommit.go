@@ -51,7 +51,7 @@ func (p *committingPool) run(ctx context.Context, f func(q querier) error) error
 			p.autocommit.Store(autocommitOff)
 		}
 	}
-	return sqlkit.Retry(ctx, again, func() error {
+	return sqlkit.Retry(ctx, isRetryable, func() error {
 		if p.autocommit.Load() == autocommitOn {
 			return f(p.db)
 		}

@@ -25,7 +25,7 @@ func newDriver(t *testing.T) (*leases, *testserver.MySQL) {
 	require.NoError(t, Migrate(t.Context(), db))
 	l, err := NewLease(db)
 	require.NoError(t, err)
-	return l.style.(*leases), s
+	return l.driver.(*leases), s
 }
 
 func asks(attempt string) lease.Request {
@@ -34,7 +34,7 @@ func asks(attempt string) lease.Request {
 
 // An attempt whose reply was lost gets no token that somebody else has had
 // meanwhile.
-func TestReplayAfterAnotherHasMinted(t *testing.T) {
+func TestReplayAfterAnotherHasIssuedTokens(t *testing.T) {
 	d, s := newDriver(t)
 	mine := asks("a")
 	got, err := d.Try(t.Context(), mine)
@@ -79,7 +79,7 @@ func TestAnUndoneAttemptCannotComeBack(t *testing.T) {
 		_, err := d.Try(ctx, asks(fmt.Sprint(i)))
 		require.ErrorIs(t, err, fencelock.ErrLost, i)
 	}
-	require.Equal(t, []string{"1055"}, s.Strings("SELECT LENGTH(dead) FROM fencelock_locks"))
+	require.Equal(t, []string{"1055"}, s.Strings("SELECT LENGTH(cancelled) FROM fencelock_locks"))
 }
 
 func TestAnAttemptIsGrantedOnce(t *testing.T) {
@@ -216,7 +216,7 @@ func TestWhereNoServerIsNothingIsLeft(t *testing.T) {
 	defer db.Close()
 	l, err := NewLease(db)
 	require.NoError(t, err)
-	_, err = l.style.Try(t.Context(), asks("a"))
+	_, err = l.driver.Try(t.Context(), asks("a"))
 	require.Error(t, err)
 	require.True(t, lease.IsDefinite(err), err)
 }

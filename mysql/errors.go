@@ -78,8 +78,8 @@ func number(err error) int {
 	return n
 }
 
-// again reports whether the server asks for another try. The statement, or the whole transaction, has had no effect.
-func again(err error) bool {
+// isRetryable reports whether the server asks for another try. The statement, or the whole transaction, has had no effect.
+func isRetryable(err error) bool {
 	switch number(err) {
 	case errLockWait, errDeadlock, errChanged:
 		return true

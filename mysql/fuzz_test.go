@@ -16,7 +16,7 @@ func FuzzStatements(f *testing.F) {
 	t := tables{"`l`", "`r`", "`f`"}
 	f.Fuzz(func(tt *testing.T, name, attempt string, token int64, n int) {
 		v := values{key: sqlkit.KeyOf(name), name: name, attempt: attempt, locker: attempt, queueID: attempt, holder: name, n: n}
-		for _, statement := range []string{takeSQL, createSQL, enqueueSQL, readSQL, renewSQL, releaseSQL, keepSQL, cancelSQL, counterSQL, mintSQL, mintNewSQL, enterSQL} {
+		for _, statement := range []string{takeSQL, createSQL, enqueueSQL, readSQL, renewSQL, releaseSQL, keepSQL, cancelSQL, counterSQL, issueSQL, issueNewSQL, enterSQL} {
 			text := t.text(statement, v)
 			for i, quoted := range strings.Split(text, "'") {
 				if i%2 == 1 && strings.ContainsAny(quoted, "\\?$") {

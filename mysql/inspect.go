@@ -11,7 +11,7 @@ import (
 
 // Status implements lease.Inspector.
 func (d *sessions) Status(ctx context.Context, key string) (fencelock.Status, error) {
-	_, status, err := d.see(ctx, key)
+	_, status, err := d.readStatus(ctx, key)
 	if err == nil && status.Held {
 		status.Holder, err = d.holderOf(ctx, d.pool, key)
 	}
@@ -24,9 +24,8 @@ func (d *sessions) holderOf(ctx context.Context, r runner, key string) (holder s
 	return holder, err
 }
 
-// see also returns who has minted the last token: whoever holds the lock, if it is
-// a session of ours.
-func (d *sessions) see(ctx context.Context, key string) (who string, _ fencelock.Status, err error) {
+// readStatus also returns the session that got the last token. That is the holder, if one of our sessions has the lock.
+func (d *sessions) readStatus(ctx context.Context, key string) (sessionID string, _ fencelock.Status, err error) {
 	var readOnly string
 	if err := d.pool.row(ctx, readOnlySQL, &readOnly); err == nil && isOn(readOnly) {
 		return "", fencelock.Status{}, errors.New(readOnlyAdvice) // a replica does not know the session locks of its primary
@@ -47,21 +46,21 @@ func (d *sessions) see(ctx context.Context, key string) (who string, _ fencelock
 var errNoSession = errors.New("somebody holds the lock, but Break cannot find the session; " +
 	"the holder may be a TxLock or another program: look for it in SHOW PROCESSLIST")
 
-// glances is how often Break looks again at a lock whose holder it cannot find:
-// one that has got it a moment ago has no token yet, and shows the former one's.
-const glances = 100
+// maxBreakTries is how often Break looks again for a holder that it cannot find. A session that got the lock a moment ago
+// has no tokens yet, and Status shows those of the session before it.
+const maxBreakTries = 100
 
 // Break implements lease.Inspector: it ends the session that has got the token, if that session still has the lock.
 func (d *sessions) Break(ctx context.Context, key string, first fencelock.Token) error {
-	for range glances {
-		who, status, err := d.see(ctx, key)
+	for range maxBreakTries {
+		sessionID, status, err := d.readStatus(ctx, key)
 		if err != nil || !status.Held || status.Token > first { // a later holder has the lock by now
 			return err
 		}
 		if status.Token < first { // the row of the holder was deleted
 			return errNoSession
 		}
-		if found, err := d.kill(ctx, markerOf(who), d.method.lockName(key)); err != nil || found {
+		if found, err := d.kill(ctx, markerOf(sessionID), d.method.lockName(key)); err != nil || found {
 			return err
 		}
 		if !sleep(ctx, time.Millisecond) {

@@ -38,7 +38,7 @@ type leases struct {
 	stmts stmts
 }
 
-func newLeases(s settings) style {
+func newLeases(s settings) lockDriver {
 	d := &leases{tables: s.tables, committingPool: newCommittingPool(s.pool)}
 	d.Driver = sqllease.New(leaseTable{d}, nil, s.Set)
 	return d

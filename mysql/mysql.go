@@ -49,11 +49,11 @@ import (
 // Locker implements fencelock.Locker. It is safe for concurrent use.
 type Locker struct {
 	engine *lease.Locker
-	style  style
+	driver lockDriver
 }
 
-// style is the driver of one kind of lock.
-type style interface {
+// lockDriver is the driver of one kind of lock.
+type lockDriver interface {
 	lease.Driver
 	lease.Inspector
 	// free returns the index of the first key that is free at the moment, or -1.
@@ -66,7 +66,7 @@ type settings struct {
 	pool
 }
 
-func open(what string, db *sql.DB, opts []fencelock.Option, make func(settings) style) (*Locker, error) {
+func open(what string, db *sql.DB, opts []fencelock.Option, make func(settings) lockDriver) (*Locker, error) {
 	set, err := lease.Settings("mysql", opts, prefixKey)
 	if err != nil {
 		return nil, err
@@ -81,8 +81,8 @@ func open(what string, db *sql.DB, opts []fencelock.Option, make func(settings) 
 	if err != nil {
 		return nil, fmt.Errorf("fencelock: mysql.%s: %w", what, err)
 	}
-	style := make(settings{set, t, pool{db}})
-	return &Locker{lease.New(style, set), style}, nil
+	d := make(settings{set, t, pool{db}})
+	return &Locker{lease.New(d, set), d}, nil
 }
 
 // Acquire waits until it has the lock on name; see fencelock.Locker.
@@ -103,7 +103,7 @@ func (l *Locker) TryAny(ctx context.Context, names ...string) (fencelock.Lock, e
 		for i, name := range names {
 			keys[i] = sqlkit.KeyOf(l.engine.Key(name))
 		}
-		return l.style.free(ctx, keys)
+		return l.driver.free(ctx, keys)
 	}, func(ctx context.Context, name string) (fencelock.Lock, error) {
 		return l.engine.TryAcquire(ctx, name)
 	})

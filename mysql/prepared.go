@@ -23,7 +23,7 @@ func (d *leases) run(ctx context.Context, statement string, v values) (result ui
 	stmt, err := d.stmts.take(ctx, d.db, text)
 	defer d.stmts.give()
 	if err == nil {
-		err = sqlkit.Retry(ctx, again, func() error {
+		err = sqlkit.Retry(ctx, isRetryable, func() error {
 			res, err := stmt.ExecContext(ctx, args...)
 			result, err = resultOf(ctx, res, err)
 			return err

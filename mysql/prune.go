@@ -86,8 +86,8 @@ func (t tables) prune(ctx context.Context, p *committingPool) (int64, error) {
 // pruneRows deletes the rows of NewRow and TxLock that have no counter any more and that nobody has locked.
 func (t tables) pruneRows(ctx context.Context, p *committingPool) error {
 	_, err := t.batches(ctx, p, idleSQL, func(keys []sqlkit.Key) (n int64, err error) {
-		err = sqlkit.Retry(ctx, again, func() error {
-			n, err = t.pruneUnlocked(ctx, p, keys)
+		err = sqlkit.Retry(ctx, isRetryable, func() error {
+			n, err = t.pruneFreeRows(ctx, p, keys)
 			return err
 		})
 		return n, err
@@ -95,7 +95,7 @@ func (t tables) pruneRows(ctx context.Context, p *committingPool) error {
 	return err
 }
 
-func (t tables) pruneUnlocked(ctx context.Context, p *committingPool, keys []sqlkit.Key) (int64, error) {
+func (t tables) pruneFreeRows(ctx context.Context, p *committingPool, keys []sqlkit.Key) (int64, error) {
 	// Not READ COMMITTED, because then no statement can write if the server has binlog_format=STATEMENT.
 	tx, err := p.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 	if err != nil {

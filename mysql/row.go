@@ -20,7 +20,7 @@ import (
 // Everything that NewAdvisory says about connections, MinHold and the TTL applies here, too. Each Acquire also needs one more
 // connection of db for a moment, because the new fencing token must be committed while the transaction stays open.
 func NewRow(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {
-	return open("NewRow", db, append(opts[:len(opts):len(opts)], fixTTL), func(s settings) style {
+	return open("NewRow", db, append(opts[:len(opts):len(opts)], fixTTL), func(s settings) lockDriver {
 		return newSessions(s, rowMethod{}, freeRow)
 	})
 }
@@ -93,12 +93,12 @@ func (c *conn) lockRow(ctx context.Context, v values, nowait string) error {
 		}
 		switch n := number(err); {
 		case errors.Is(err, sql.ErrNoRows): // it is a new name, or Prune has deleted the row
-			if _, err := c.exec(ctx, c.text(rowSQL, v)); err != nil && !again(err) {
+			if _, err := c.exec(ctx, c.text(rowSQL, v)); err != nil && !isRetryable(err) {
 				return err
 			}
 		case n == errLockWait, n == errNoWait:
 			return &fencelock.HeldError{}
-		case !again(err) && !interrupted(err):
+		case !isRetryable(err) && !interrupted(err):
 			return err
 		}
 		if !errors.Is(err, sql.ErrNoRows) && !sleep(ctx, time.Millisecond) {
@@ -112,7 +112,7 @@ func (c *conn) lockRow(ctx context.Context, v values, nowait string) error {
 func (rowMethod) createTokens(ctx context.Context, c *conn, r lease.Request) (g lease.Grant, err error) {
 	err = c.pingDuring(ctx, func() error {
 		return withPool(ctx, c.pool.db, func(ctx context.Context) error {
-			g, err = c.mint(ctx, c.pool, c.tokenRequest(r))
+			g, err = c.issueTokens(ctx, c.pool, c.tokenRequest(r))
 			return err
 		})
 	})
@@ -157,7 +157,7 @@ func (m rowMethod) unlock(ctx context.Context, c *conn, r lease.Request) error {
 func freeRow(ctx context.Context, d *sessions, keys []sqlkit.Key) (int, error) {
 	v := values{keys: keys}
 	var exist []string
-	err := sqlkit.Retry(ctx, again, func() error {
+	err := sqlkit.Retry(ctx, isRetryable, func() error {
 		tx, err := d.pool.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 		if err != nil {
 			return failure(ctx, err)

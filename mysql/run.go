@@ -61,7 +61,7 @@ func failure(ctx context.Context, err error) error {
 type pool struct{ db *sql.DB }
 
 func (p pool) exec(ctx context.Context, text string) (result uint64, err error) {
-	err = sqlkit.Retry(ctx, again, func() error {
+	err = sqlkit.Retry(ctx, isRetryable, func() error {
 		result, err = exec(ctx, p.db, text)
 		return err
 	})
@@ -69,7 +69,7 @@ func (p pool) exec(ctx context.Context, text string) (result uint64, err error) 
 }
 
 func (p pool) row(ctx context.Context, text string, dest ...any) error {
-	return sqlkit.Retry(ctx, again, func() error {
+	return sqlkit.Retry(ctx, isRetryable, func() error {
 		return row(ctx, p.db, text, dest...)
 	})
 }

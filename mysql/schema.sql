@@ -18,7 +18,7 @@ CREATE TABLE IF NOT EXISTS `fencelock_locks` (
   shared        BIGINT        NOT NULL DEFAULT 0,  -- the token of the last shared locks
   queue         VARCHAR(2112) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT '',  -- the attempts that wait for a lease, in order
   released      VARCHAR(1055) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT '',  -- the last attempts that were released
-  dead          VARCHAR(1055) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT ''  -- the last attempts that were cancelled
+  cancelled     VARCHAR(1055) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT ''  -- the last attempts that were cancelled
 ) ENGINE = InnoDB;
 
 -- The rows that NewRow and TxLock lock.

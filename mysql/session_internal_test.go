@@ -49,7 +49,7 @@ func TestCloseEndsASessionThatTheServerBelievesIn(t *testing.T) {
 		p := testserver.NewProxy(t, server.Addr())
 		l, err := open(pool(server.Via(p.Addr())), fencelock.TTL(time.Minute))
 		require.NoError(t, err)
-		d := l.style.(*sessions)
+		d := l.driver.(*sessions)
 		c, err := d.connect(t.Context())
 		require.NoError(t, err)
 		r := asks("a")
@@ -88,7 +88,7 @@ func TestLookingAtARowDisturbsNobody(t *testing.T) {
 	}
 	cycle()
 
-	d, keys := l.style.(*sessions), []sqlkit.Key{sqlkit.KeyOf("fencelock/n")}
+	d, keys := l.driver.(*sessions), []sqlkit.Key{sqlkit.KeyOf("fencelock/n")}
 	tx, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	found, err := column(t.Context(), tx, d.text(unlockedSQL, values{keys: keys}))

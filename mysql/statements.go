@@ -64,12 +64,12 @@ var (
 	unlockedLeasesSQL = statement("unlocked_leases")
 
 	// The counter of tokens.
-	counterSQL = statement("counter")
-	holderSQL  = statement("holder")
-	mintSQL    = statement("mint")
-	mintNewSQL = statement("mint_new")
-	setSQL     = statement("set")
-	setNewSQL  = statement("set_new")
+	counterSQL  = statement("counter")
+	holderSQL   = statement("holder")
+	issueSQL    = statement("issue")
+	issueNewSQL = statement("issue_new")
+	setSQL      = statement("set")
+	setNewSQL   = statement("set_new")
 
 	// Locked rows and fences.
 	rowSQL      = statement("row")
@@ -106,7 +106,7 @@ const maxBlock = 1 << 12
 // is there in the year 2112.
 const maxToken = 1<<52 - 1
 
-// The condition under which a token can be minted, and one above $min.
+// The condition under which a token can be issued, and one above $min.
 var (
 	mayAny   = fmt.Sprintf("token < %d", maxToken-1)
 	mayAbove = fmt.Sprintf("$min <= GREATEST(token, %s) + %d AND GREATEST(token, $min) < %d", clock, sqlkit.Day, maxToken-1)

@@ -29,8 +29,8 @@ func (t tables) readCounter(ctx context.Context, r runner, v values) (s state, e
 // errContended is returned if the row has changed between our statements each time.
 var errContended = errors.New("other processes changed the row of this name during every try; try again")
 
-// mint issues up to n tokens of a name.
-func (t tables) mint(ctx context.Context, r runner, v values) (g lease.Grant, err error) {
+// issueTokens issues up to n tokens of a name.
+func (t tables) issueTokens(ctx context.Context, r runner, v values) (g lease.Grant, err error) {
 	issue := func(statement string) (done bool) {
 		g.Since = time.Now()
 		var result uint64
@@ -40,7 +40,7 @@ func (t tables) mint(ctx context.Context, r runner, v values) (g lease.Grant, er
 		return err != nil || result != 0
 	}
 	for range 5 {
-		if issue(mintSQL) {
+		if issue(issueSQL) {
 			return g, err
 		}
 		s, err := t.readCounter(ctx, r, v)
@@ -50,7 +50,7 @@ func (t tables) mint(ctx context.Context, r runner, v values) (g lease.Grant, er
 		if err != nil {
 			return g, err
 		}
-		if !s.exists && issue(mintNewSQL) {
+		if !s.exists && issue(issueNewSQL) {
 			return g, err
 		}
 	}

@@ -8,4 +8,4 @@ UPDATE $locks SET
  holder = $holder, ttl = $ttl, expires_at = $clock + $ttl, owner = $attempt
 WHERE lock_key = $key AND (owner IS NULL OR expires_at <= $clock)
  AND (queue = '' OR LEFT(queue, 32) = $queueid OR $clock NOT BETWEEN expires_at AND expires_at + $reserve)
- AND NOT FIND_IN_SET($attempt, released) AND NOT FIND_IN_SET($attempt, dead) AND $may
+ AND NOT FIND_IN_SET($attempt, released) AND NOT FIND_IN_SET($attempt, cancelled) AND $may

@@ -62,7 +62,7 @@ func (s *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error)
 }
 
 func (s *Tokens) nextByUpdate(ctx context.Context, v values) (fencelock.Token, error) {
-	g, err := s.tables.mint(ctx, s.pool, v)
+	g, err := s.tables.issueTokens(ctx, s.pool, v)
 	return g.Last, err
 }
 

@@ -76,6 +76,6 @@ func (t tables) txLock(ctx context.Context, tx inTx, v values) (TxToken, error) 
 			return 0, errors.Join(err, e)
 		}
 	}
-	g, err := t.mint(ctx, tx, v)
+	g, err := t.issueTokens(ctx, tx, v)
 	return TxToken(g.Last), err
 }

@@ -83,7 +83,7 @@ func (d *database) connect(ctx context.Context, method string, ttl time.Duration
 		return nil, fmt.Errorf("cannot open a separate connection for the lock: %w", err)
 	}
 	c.c = pc
-	if c.pid, err = d.settle(ctx, pc, c.name, ttl); err != nil {
+	if c.pid, err = d.configureSession(ctx, pc, c.name, ttl); err != nil {
 		hangUp(ctx, pc)
 		<-pc.PgConn().CleanupDone()
 		return nil, err
@@ -94,9 +94,9 @@ func (d *database) connect(ctx context.Context, method string, ttl time.Duration
 	return c, nil
 }
 
-// settle changes the settings of a session and returns the server process that serves it. It changes nothing before it
+// configureSession changes the settings of a session and returns the server process that serves it. It changes nothing before it
 // is certain that no other client uses this process.
-func (d *database) settle(ctx context.Context, pc *pgx.Conn, name string, ttl time.Duration) (int64, error) {
+func (d *database) configureSession(ctx context.Context, pc *pgx.Conn, name string, ttl time.Duration) (int64, error) {
 	ms := func(d time.Duration) string { return strconv.FormatInt(max(1, d.Milliseconds()), 10) }
 	s := func(d time.Duration) string { return strconv.FormatInt(max(1, int64(d/time.Second)), 10) }
 	settings := [][2]string{

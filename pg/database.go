@@ -84,7 +84,7 @@ func (d *database) with(ctx context.Context, f func(c *pgx.Conn, mode []any) err
 		broken = c.Conn().IsClosed()
 		return err
 	}
-	again := func(err error) bool { return broken || isAgain(err) || d.poolerAppeared(err) }
+	again := func(err error) bool { return broken || isRetryable(err) || d.poolerAppeared(err) }
 	for {
 		err := sqlkit.Retry(ctx, again, once)
 		if c := code(err); c != lockNotAvailable && c != queryCanceled || ctx.Err() != nil {
@@ -207,9 +207,9 @@ func code(err error) string {
 	return ""
 }
 
-// isAgain reports whether the server has undone a statement because of a conflict with another one, so that it may succeed
+// isRetryable reports whether the server has undone a statement because of a conflict with another one, so that it may succeed
 // now. Under REPEATABLE READ, this happens whenever two statements change the same row.
-func isAgain(err error) bool {
+func isRetryable(err error) bool {
 	c := code(err)
 	return c == serializationFailure || c == deadlock
 }

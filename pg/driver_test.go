@@ -85,7 +85,7 @@ func TestReplayOfAnAttemptIsTheSameGrant(t *testing.T) {
 
 // A second look at a row of which the counter moved on gives no token that
 // another has had.
-func TestReplayAfterAnotherHasMinted(t *testing.T) {
+func TestReplayAfterAnotherHasIssuedTokens(t *testing.T) {
 	d, _ := driven(t)
 	r := request("k", time.Minute)
 	cycle, err := d.Try(soon(t), request("k", time.Minute))
@@ -122,7 +122,7 @@ func TestDeadAttemptsStayDead(t *testing.T) {
 	n, err := Prune(soon(t), d.db.pool)
 	require.NoError(t, err)
 	require.Zero(t, n, "their traces are not old")
-	require.Equal(t, []string{"32"}, server.Strings("SELECT cardinality(dead) FROM fencelock_locks"))
+	require.Equal(t, []string{"32"}, server.Strings("SELECT cardinality(cancelled) FROM fencelock_locks"))
 	for _, r := range dead[8:] {
 		require.ErrorIs(t, second(d.Try(soon(t), r)), fencelock.ErrLost)
 	}
@@ -399,14 +399,14 @@ func TestTokensFarAhead(t *testing.T) {
 		require.Error(t, err)
 		require.True(t, lease.IsDefinite(err))
 		require.NotErrorIs(t, err, fencelock.ErrHeld)
-		_, err = mint(soon(t), d.db.pool, d.db.t, "k", "", least, 1)
+		_, err = issueTokens(soon(t), d.db.pool, d.db.t, "k", "", least, 1)
 		require.Error(t, err)
 		require.True(t, lease.IsDefinite(err))
 	}
 	require.Empty(t, server.Strings("SELECT 1 FROM fencelock_locks"), "and nothing is written")
 	server.Exec("INSERT INTO fencelock_locks (key, name, token) VALUES ($1, 'k', 9223372036854775807)", keyArg("k"))
 	require.ErrorIs(t, second(d.Try(soon(t), request("k", time.Minute))), fencelock.ErrRegressed)
-	_, err := mint(soon(t), d.db.pool, d.db.t, "k", "", 0, 1)
+	_, err := issueTokens(soon(t), d.db.pool, d.db.t, "k", "", 0, 1)
 	require.ErrorIs(t, err, fencelock.ErrRegressed)
 }
 
@@ -426,7 +426,7 @@ func TestBlocksDoNotRunAheadOfTheClock(t *testing.T) {
 			require.Equal(t, g.First, g.Last, "with no counter, a block of one")
 		}
 		require.NoError(t, d.Release(soon(t), r, g))
-		m, err := mint(soon(t), d.db.pool, d.db.t, "k", "a session", g.Last+5, 1000)
+		m, err := issueTokens(soon(t), d.db.pool, d.db.t, "k", "a session", g.Last+5, 1000)
 		require.NoError(t, err)
 		require.Greater(t, m.first, g.Last+5)
 		last = m.last

@@ -36,12 +36,9 @@ type Fence struct {
 	strict bool
 }
 
-// NewFence returns a fence for the rest of tx. It cannot work below a savepoint,
-// as in a nested transaction, since a rollback to that would take the claim back
-// and let the outer transaction write all the same: there Admit fails. pgx leaves
-// the savepoint of a nested transaction that was rolled back, so Admit must come
-// before it, too. Of the options,
-// fencelock.Prefix, Schema and TablePrefix have a meaning here.
+// NewFence returns a fence for the rest of tx. Admit fails after a savepoint, because a rollback to it would undo Admit but
+// not the transaction. So call Admit before any nested transaction, even one that is rolled back. Only the options
+// fencelock.Prefix, Schema and TablePrefix are allowed.
 func NewFence(tx pgx.Tx, opts ...fencelock.Option) (*Fence, error) {
 	t, set, err := inTx("NewFence", tx, opts, option.Prefix)
 	if err != nil {
@@ -66,9 +63,7 @@ var admitWait = 10 * time.Second
 var errNested = errors.New("the transaction has a savepoint, and a rollback to it would undo this call but not the whole transaction; " +
 	"make this call in the outermost transaction, before any nested one (pgx keeps the savepoint of a nested transaction after its rollback)")
 
-// Admit claims name for t; see fencelock.Fence. After an error that is no
-// *fencelock.StaleError the transaction can only be rolled back; after a refusal
-// it should be.
+// Admit claims name for t; see fencelock.Fence. After any error, roll the transaction back.
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
 	if err := lease.CheckName(name); err != nil {
 		return err

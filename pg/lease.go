@@ -28,7 +28,7 @@ import (
 // NewLease sends nothing yet, so missing tables and a read-only server are only reported when the Locker is used. A pool
 // with MaxConns 1 is refused.
 func NewLease(pool *pgxpool.Pool, opts ...fencelock.Option) (*Locker, error) {
-	return newLocker("NewLease", pool, opts, func(d *database, set *option.Set) (style, error) {
+	return newLocker("NewLease", pool, opts, func(d *database, set *option.Set) (lockDriver, error) {
 		return newLeases(d, *set), nil
 	})
 }
@@ -47,7 +47,7 @@ func newLeases(d *database, set option.Set) *leases {
 // CanShare implements lease.Sharer.
 func (l *leases) CanShare() error { return errNotShared }
 
-// free implements style.
+// free implements lockDriver.
 func (l *leases) free(ctx context.Context, keys []string) (int, error) {
 	ids := make([][]byte, len(keys))
 	for i, key := range keys {

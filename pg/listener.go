@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	answering = 5 * time.Second        // for one statement of the listener
-	checking  = 10 * time.Second       // how often a silent connection is checked
-	redial    = 100 * time.Millisecond // before a new connection, at first
-	maxRedial = 5 * time.Second
+	statementTimeout = 5 * time.Second        // for one statement of the listener
+	pingInterval     = 10 * time.Second       // how often a silent connection is checked
+	redial           = 100 * time.Millisecond // before a new connection, at first
+	maxRedial        = 5 * time.Second
 )
 
 // listener implements sqllease.Listener. While somebody waits, it keeps a connection on which the server notifies this Locker
@@ -114,19 +114,19 @@ func (l *listener) session(ctx context.Context, channel string) error {
 		return err
 	}
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), answering)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statementTimeout)
 		defer cancel()
 		hangUp(ctx, c)
 		<-c.PgConn().CleanupDone()
 	}()
 	l.begin()
 	for {
-		slice, cancel := context.WithTimeout(ctx, checking)
+		slice, cancel := context.WithTimeout(ctx, pingInterval)
 		n, err := c.WaitForNotification(slice)
 		silent := slice.Err() != nil && ctx.Err() == nil && !c.IsClosed()
 		cancel()
 		if silent { // a network that is gone is also silent
-			check, cancel := context.WithTimeout(ctx, answering)
+			check, cancel := context.WithTimeout(ctx, statementTimeout)
 			err = c.Ping(check)
 			cancel()
 		}
@@ -142,7 +142,7 @@ func (l *listener) session(ctx context.Context, channel string) error {
 var errPooler = errors.New("the pooler does not pass on notifications, so waiting processes poll")
 
 func (l *listener) connect(ctx context.Context, channel string) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, answering)
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	c, err := l.db.dial(ctx, func(cc *pgx.ConnConfig) {
 		cc.OnNotification = nil // that of the pool would receive them instead of WaitForNotification

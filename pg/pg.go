@@ -50,11 +50,11 @@ import (
 // Locker implements fencelock.Locker. It is safe for concurrent use.
 type Locker struct {
 	engine *lease.Locker
-	style  style
+	driver lockDriver
 }
 
-// style is the driver of one kind of lock. A key is prefix + name.
-type style interface {
+// lockDriver is the driver of one kind of lock. A key is prefix + name.
+type lockDriver interface {
 	lease.Driver
 	lease.Inspector
 	// free returns the index of the first key that is free at the moment, or -1.
@@ -63,7 +63,7 @@ type style interface {
 
 // newLocker returns a Locker with the driver that make returns. what is the name of the constructor, for errors.
 func newLocker(
-	what string, pool *pgxpool.Pool, opts []fencelock.Option, make func(*database, *option.Set) (style, error),
+	what string, pool *pgxpool.Pool, opts []fencelock.Option, make func(*database, *option.Set) (lockDriver, error),
 ) (*Locker, error) {
 	set, err := lease.Settings("pg", opts, ownKeys...)
 	if err != nil {
@@ -74,7 +74,7 @@ func newLocker(
 		err = errors.New("the pool has MaxConns 1, so no lock could be renewed or released while your work uses the " +
 			"only connection; set MaxConns to 2 or more")
 	}
-	var s style
+	var s lockDriver
 	if err == nil {
 		s, err = make(db, &set)
 	}
@@ -102,7 +102,7 @@ func (l *Locker) TryAny(ctx context.Context, names ...string) (fencelock.Lock, e
 		for i, name := range names {
 			keys[i] = l.engine.Key(name)
 		}
-		return l.style.free(ctx, keys)
+		return l.driver.free(ctx, keys)
 	}
 	return sqlkit.Any(ctx, names, free, func(ctx context.Context, name string) (fencelock.Lock, error) {
 		return l.engine.TryAcquire(ctx, name)

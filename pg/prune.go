@@ -32,7 +32,7 @@ func (d *database) prune(ctx context.Context) (total int64, err error) {
 	for _, file := range []string{"prune.sql", "prune_rows.sql"} {
 		for last := []byte{}; last != nil; {
 			var n int64
-			err := sqlkit.Retry(ctx, isAgain, func() error {
+			err := sqlkit.Retry(ctx, isRetryable, func() error {
 				return d.pool.QueryRow(ctx, d.t.sql(file), pgx.QueryExecModeExec, last).Scan(&n, &last)
 			})
 			if err != nil {

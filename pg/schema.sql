@@ -19,7 +19,7 @@ CREATE TABLE IF NOT EXISTS fencelock_locks (
 	shared      bigint NOT NULL DEFAULT 0,    -- the token of the last shared locks
 	queue       uuid[] NOT NULL DEFAULT '{}', -- the attempts that wait for a lease, in order
 	released    uuid[] NOT NULL DEFAULT '{}', -- the last attempts that were released
-	dead        uuid[] NOT NULL DEFAULT '{}'  -- the last attempts that were cancelled
+	cancelled   uuid[] NOT NULL DEFAULT '{}'  -- the last attempts that were cancelled
 ) WITH (fillfactor = 50); -- room for the next version of a row in its own page
 
 -- The rows that NewRow locks.

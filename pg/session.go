@@ -50,7 +50,7 @@ func (m method) number(key string) int64 {
 type lockSession struct {
 	*conn
 	method method
-	tokens minted // of the last lock
+	tokens tokenBlock // of the last lock
 }
 
 // sessions is the driver of NewAdvisory and NewRow.
@@ -61,7 +61,7 @@ type sessions struct {
 }
 
 func newSessions(m method, pool *pgxpool.Pool, opts []fencelock.Option) (*Locker, error) {
-	return newLocker("New"+m.String(), pool, opts, func(d *database, set *option.Set) (style, error) {
+	return newLocker("New"+m.String(), pool, opts, func(d *database, set *option.Set) (lockDriver, error) {
 		set.Fix(option.TTL) // the server ends a session that has been silent for this time
 		ttl := set.TTL
 		open := func(ctx context.Context) (session.Session, error) {
@@ -118,9 +118,9 @@ func (s *lockSession) Lock(ctx context.Context, r lease.Request, wait bool) (g l
 func (s *lockSession) lock(ctx context.Context, r lease.Request, wait bool) (g lease.Grant, err error) {
 	number, queued := s.method.number(r.Key), (*place)(nil)
 	for {
-		err = sqlkit.Retry(ctx, isAgain, func() error {
+		err = sqlkit.Retry(ctx, isRetryable, func() error {
 			g.Since = time.Now()
-			s.tokens, err = lockAndMint(ctx, s.c, s.db.t, &number, s.name, r)
+			s.tokens, err = lockAndIssueTokens(ctx, s.c, s.db.t, &number, s.name, r)
 			return err
 		})
 		if !wait && errors.Is(err, fencelock.ErrHeld) {
@@ -254,7 +254,7 @@ func (s *sessions) readLocks(ctx context.Context, keys ...string) (all []lockSta
 	return all, err
 }
 
-// free implements style.
+// free implements lockDriver.
 func (s *sessions) free(ctx context.Context, keys []string) (int, error) {
 	all, err := s.readLocks(ctx, keys...)
 	for i, one := range all {
@@ -282,13 +282,13 @@ func (s *sessions) Status(ctx context.Context, key string) (fencelock.Status, er
 var errNoSession = errors.New("somebody holds the lock, but Break cannot find the session; " +
 	"the holder may be a TxLock, another program, or a session that this role is not allowed to see: look for it in pg_locks")
 
-// breakLooks is how often Break looks again for a holder that it cannot find. A session that got the lock a moment ago
+// maxBreakTries is how often Break looks again for a holder that it cannot find. A session that got the lock a moment ago
 // has no tokens yet, and Status shows those of the session before it.
-const breakLooks = 100
+const maxBreakTries = 100
 
 // Break implements lease.Inspector: it ends the session, or all that share the lock, and waits until the server has done so.
 func (s *sessions) Break(ctx context.Context, key string, first fencelock.Token) error {
-	for found, left := false, breakLooks; ; left-- {
+	for found, left := false, maxBreakTries; ; left-- {
 		status, err := s.Status(ctx, key)
 		if err != nil || !status.Held || status.Token > first { // a later holder has the lock by now
 			return err

@@ -50,18 +50,18 @@ type tables struct {
 	statements           map[string]string // by file
 }
 
-// known keeps the tables that were used, by the names they are for: a fence is
+// tablesByName keeps the tables that were used, by the names they are for: a fence is
 // made for each transaction.
-var known sync.Map
+var tablesByName sync.Map
 
 func tablesOf(set option.Set) (*tables, error) {
 	id := [2]any{set.Own(schemaKey), set.Own(prefixKey)}
-	if t, ok := known.Load(id); ok {
+	if t, ok := tablesByName.Load(id); ok {
 		return t.(*tables), nil
 	}
 	t, err := newTables(set)
 	if err == nil {
-		known.Store(id, t)
+		tablesByName.Store(id, t)
 	}
 	return t, err
 }

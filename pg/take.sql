@@ -19,7 +19,7 @@ WHERE l.key = $1::bytea AND (l.owner IS NULL OR l.expires_at <= clock_timestamp(
 	-- After the end of a lease, the lock is reserved for the first in the queue.
 	AND (cardinality(l.queue) = 0 OR l.queue[1] = $6
 		OR clock_timestamp() NOT BETWEEN l.expires_at AND l.expires_at + interval '100 ms')
-	AND $2 <> ALL (l.dead) AND $2 <> ALL (l.released)
+	AND $2 <> ALL (l.cancelled) AND $2 <> ALL (l.released)
 	AND l.token < 9223372036854775806 AND $4 - 86400000001 <= greatest(l.token, n.now)
 	-- A crash must not undo a grant, whatever the role's settings are.
 	AND CASE current_setting('synchronous_commit') WHEN 'off'

@@ -138,8 +138,8 @@ WHERE e.bound < $1 AND EXISTS (SELECT FROM fencelock_bound b WHERE b.bound >= $1
 RETURNING true`,
 }
 
-// minted is a block of tokens.
-type minted struct {
+// tokenBlock is a block of tokens.
+type tokenBlock struct {
 	first, last fencelock.Token
 	raise       bool // the bound should be raised soon
 }
@@ -149,21 +149,21 @@ type querier interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
-// mint issues tokens for key, all greater than min and than every earlier one. There are at most n if they are for the
+// issueTokens issues tokens for key, all greater than min and than every earlier one. There are at most n if they are for the
 // lock of a session, and one otherwise. mode is the first argument of a statement, if any.
-func mint(
+func issueTokens(
 	ctx context.Context, q querier, t *tables, key, session string, min fencelock.Token, n int, mode ...any,
-) (minted, error) {
-	return lockAndMint(ctx, q, t, nil, session, lease.Request{Key: key, Min: min, Tokens: n}, mode...)
+) (tokenBlock, error) {
+	return lockAndIssueTokens(ctx, q, t, nil, session, lease.Request{Key: key, Min: min, Tokens: n}, mode...)
 }
 
-// lockAndMint also takes an advisory lock for the session, in the same statement. It returns ErrHeld if the lock is not
+// lockAndIssueTokens also takes an advisory lock for the session, in the same statement. It returns ErrHeld if the lock is not
 // free. If the session has the lock already, it has it twice afterwards. After any other error it may have the lock.
-func lockAndMint(
+func lockAndIssueTokens(
 	ctx context.Context, q querier, t *tables, lock *int64, session string, r lease.Request, mode ...any,
-) (m minted, err error) {
+) (block tokenBlock, err error) {
 	if r.Min == math.MaxInt64 {
-		return m, sqlkit.Exhausted(r.Min)
+		return block, sqlkit.Exhausted(r.Min)
 	}
 	id, least, take := keyArg(r.Key), int64(r.Min)+1, "take tokens"
 	if r.Shared {
@@ -171,32 +171,32 @@ func lockAndMint(
 	}
 	for range 10 { // Prune, or another crash, may remove again what was missing
 		err = q.QueryRow(ctx, t.sql(take), append(mode, id, least, max(1, r.Tokens), session, lock, r.Holder)...).
-			Scan(&m.first, &m.last, &m.raise, nil)
+			Scan(&block.first, &block.last, &block.raise, nil)
 		if code(err) == outOfRange {
-			return m, sqlkit.Exhausted(r.Min)
+			return block, sqlkit.Exhausted(r.Min)
 		}
 		if !errors.Is(err, pgx.ErrNoRows) {
-			return m, explain(err)
+			return block, explain(err)
 		}
 		var free bool
 		var now int64
 		err = q.QueryRow(ctx, t.sql("create missing rows and try lock"), append(mode, id, sqlkit.Label(r.Key), least, lock, r.Shared)...).Scan(&free, &now)
 		switch {
 		case err != nil:
-			return m, explain(err)
+			return block, explain(err)
 		case !free:
-			return m, &fencelock.HeldError{}
+			return block, &fencelock.HeldError{}
 		case least-1-sqlkit.Day > now:
-			return m, sqlkit.Ahead(r.Min, now)
+			return block, sqlkit.Ahead(r.Min, now)
 		}
 	}
-	return m, lease.Definite(errors.New("the rows of this lock in the tables of fencelock disappear as soon as they are created; " +
+	return block, lease.Definite(errors.New("the rows of this lock in the tables of fencelock disappear as soon as they are created; " +
 		"find out who deletes them"))
 }
 
 // raiseBound raises the bound if that is due. An error does no harm: until somebody succeeds, grants wait for the disk.
-func (m minted) raiseBound(ctx context.Context, q querier, t *tables, mode ...any) {
-	if !m.raise {
+func (block tokenBlock) raiseBound(ctx context.Context, q querier, t *tables, mode ...any) {
+	if !block.raise {
 		return
 	}
 	var bound int64

@@ -14,8 +14,8 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// Tokens is a fencelock.TokenSource, as redlock.Tokens takes: the counter row
-// that the locks of this package use, too. It is safe for concurrent use.
+// Tokens is a fencelock.TokenSource, for example for redlock.Tokens. It uses the same counters as the locks of this
+// package. It is safe for concurrent use.
 type Tokens struct {
 	db     *database
 	prefix string
@@ -61,11 +61,11 @@ func (t *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error)
 
 func nextOfRow(ctx context.Context, d *database, key string) (token fencelock.Token, err error) {
 	err = d.with(ctx, func(c *pgx.Conn, mode []any) error {
-		m, err := mint(ctx, c, d.t, key, "", 0, 1, mode...)
+		block, err := issueTokens(ctx, c, d.t, key, "", 0, 1, mode...)
 		if err == nil {
-			m.raiseBound(ctx, c, d.t, mode...)
+			block.raiseBound(ctx, c, d.t, mode...)
 		}
-		token = m.last
+		token = block.last
 		return err
 	})
 	return token, err

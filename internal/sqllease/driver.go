@@ -240,7 +240,7 @@ func (d *Driver) Renew(ctx context.Context, rs []lease.Request, gs []lease.Grant
 			errs[i] = s.lost()
 		}
 	}
-	d.renewLocked(ctx, as, gs, errs, locked)
+	d.renewBlockedRows(ctx, as, gs, errs, locked)
 }
 
 // Release implements lease.Driver.

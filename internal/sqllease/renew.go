@@ -13,10 +13,10 @@ import (
 // goes on running it, and keeps its connection. So we must not send too many of them.
 const shortestWait = 500 * time.Millisecond
 
-// renewLocked renews the leases whose rows others have locked. If many short transactions lock a row one after the other, only a
+// renewBlockedRows renews the leases whose rows others have locked. If many short transactions lock a row one after the other, only a
 // statement that waits gets its turn. A long transaction may have locked another of the rows, so each gets only its share of the
 // time. If the time is too short for all, the random order gives each of them a chance at the next renewal.
-func (d *Driver) renewLocked(ctx context.Context, as []Attempt, gs []lease.Grant, errs []error, locked []int) {
+func (d *Driver) renewBlockedRows(ctx context.Context, as []Attempt, gs []lease.Grant, errs []error, locked []int) {
 	rand.Shuffle(len(locked), func(i, j int) { locked[i], locked[j] = locked[j], locked[i] })
 	end, _ := ctx.Deadline() // the engine always sets one
 	for n, i := range locked {
