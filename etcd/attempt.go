@@ -122,14 +122,15 @@ func (d *driver) enterQueue(ctx context.Context, a *attempt, queue bool) error {
 	s := a.session
 	missing := func(key string) clientv3.Cmp { return clientv3.Compare(clientv3.CreateRevision(key), "=", 0) }
 	free := missing(queuePrefix(a.request.Key)).WithRange(a.endOfBlockingKeys())
-	allowed, ops := []clientv3.Cmp{missing(a.cancelledKey())}, a.queueRequests()
+	allowed := []clientv3.Cmp{missing(a.cancelledKey())}
+	var ops []clientv3.Op
 	switch {
 	case queue:
-		allowed = append(allowed, missing(a.key))
-	case a.request.Shared:
-		allowed = append(allowed, free, missing(a.key)) // shared keys do not count as blocking, not even our own
+		allowed, ops = append(allowed, missing(a.key)), a.queueRequests()
+	case a.request.Shared: // shared keys do not count as blocking, not even our own
+		allowed, ops = append(allowed, free, missing(a.key)), a.queueRequests()
 	default: // this is the most common case, so it does without queueRequests
-		allowed, ops = append(allowed, free, missing(sharedTokenKey(a.request.Key))), nil
+		allowed = append(allowed, free, missing(sharedTokenKey(a.request.Key)))
 	}
 	ops = append(ops, clientv3.OpPut(a.key, a.value, clientv3.WithLease(clientv3.LeaseID(s.id))))
 	resp, repeated, err := d.transact(ctx, allowed, ops, a.keyRequests())

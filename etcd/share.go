@@ -32,13 +32,11 @@ func isShared(kv *mvccpb.KeyValue, key string) bool {
 // settleToken brings the record in line with a new grant. That takes a request for the first one who shares a lock, and for
 // an exclusive lock if those who shared it before have died.
 func (d *driver) settleToken(ctx context.Context, a *attempt, g *lease.Grant) error {
-	record := sharedTokenKey(a.request.Key)
-	for {
+	for a.request.Shared || a.sharedToken != nil {
+		record := sharedTokenKey(a.request.Key)
 		var version int64
 		change := clientv3.OpPut(record, digits(g.First))
 		switch {
-		case a.sharedToken == nil && !a.request.Shared:
-			return nil
 		case !a.request.Shared:
 			version, change = a.sharedToken.ModRevision, clientv3.OpDelete(record)
 		case a.sharedToken != nil:
@@ -58,6 +56,7 @@ func (d *driver) settleToken(ctx context.Context, a *attempt, g *lease.Grant) er
 			return err
 		}
 	}
+	return nil
 }
 
 // leaveRequests returns the requests that remove the attempt from the queue.
