@@ -12,7 +12,10 @@ import (
 )
 
 func init() {
-	starters["etcd"] = func(m *machine) server { return server{addrs: []string{testserver.StartEtcd(m).Addr()}} }
+	starters["etcd"] = func(m *machine) server {
+		s := testserver.StartEtcd(m, "--unsafe-no-fsync=false") // as users run it
+		return server{addrs: []string{s.Addr()}}
+	}
 	register(
 		contender{who: "fencelock/etcd", kind: "etcd", open: ourEtcd},
 		contender{who: "etcd concurrency.Mutex", kind: "etcd", peer: true, open: openMutex},

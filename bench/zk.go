@@ -11,7 +11,10 @@ import (
 )
 
 func init() {
-	starters["zk"] = func(m *machine) server { return server{addrs: []string{testserver.StartZooKeeper(m).Addr()}} }
+	starters["zk"] = func(m *machine) server {
+		s := testserver.StartZooKeeper(m, "forceSync=yes") // as users run it
+		return server{addrs: []string{s.Addr()}}
+	}
 	register(
 		contender{who: "fencelock/zk", kind: "zk", open: ourZK},
 		contender{who: "go-zookeeper Lock", kind: "zk", peer: true, open: openZKLock},
