@@ -1,8 +1,8 @@
 // Package zksession provides sessions of a ZooKeeper ensemble. A session keeps ephemeral nodes alive: the ensemble deletes
 // them when it has not heard from the session for its timeout.
 //
-// The client library, go-zookeeper, does most of the work. If a connection breaks, it connects to another server, resumes
-// the session there, and sets its watches again. This package adds what locks need:
+// The client library, go-zookeeper, does most of the work. If a connection breaks, it connects to another server and resumes
+// the session there. This package adds what locks need:
 //
 //   - A [Session] ends when it has expired. The library alone would start a new one without telling anybody. Requests
 //     that were made for the old session, such as one to join a queue, would then be sent in the new one.
@@ -86,7 +86,7 @@ func Open(config Config) *Session {
 		gozk.WithDialer(s.dialer.dial),
 		gozk.WithEventCallback(s.onEvent),
 		gozk.WithLogger(noLogger{}), gozk.WithLogInfo(false),
-		gozk.WithMaxConnBufferSize(256<<10)) // enough for 128 KiB of watches, which the library sets again in one request
+		gozk.WithMaxConnBufferSize(256<<10)) // the limit for one request; the default takes 1.5 MiB for each session
 	go s.run()
 	return s
 }

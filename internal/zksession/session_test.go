@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"reflect"
 	"testing"
 	"time"
 
@@ -173,4 +174,42 @@ func TestAServerOfAnotherKindIsAnError(t *testing.T) {
 	}()
 	s := open(t, l.Addr().String(), time.Minute)
 	require.ErrorContains(t, create(testlock.Long(t), s, "/n"), "does not speak the protocol of ZooKeeper")
+}
+
+func TestAWatcherMissesNothingWhileConnectionsBreak(t *testing.T) {
+	s, ctx := open(t, testserver.StartZooKeeper(t).Addr(), 30*time.Second), testlock.Long(t)
+	do := func(f func(*gozk.Conn) error) error {
+		_, err := Do(ctx, s, func(c *gozk.Conn) (struct{}, error) { return struct{}{}, f(c) })
+		return err
+	}
+	change := func(c *gozk.Conn) error { _, err := c.Set("/", nil, -1); return err }
+	read := func(c *gozk.Conn) error { _, _, err := c.Exists("/"); return err }
+	for round := range 40 {
+		changed, err := s.Watch(ctx, "/")
+		require.NoError(t, err)
+		if round%2 == 0 {
+			s.disconnect(s.connection())
+		} else {
+			require.NoError(t, do(read))
+			select {
+			case <-changed:
+				t.Fatal("the watcher was notified although nothing has happened")
+			default:
+			}
+		}
+		require.NoError(t, do(change))
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			t.Fatalf("the watcher was not notified in round %d", round)
+		}
+	}
+}
+
+// The library has a data race when it sets watches again. The race detector sees it only rarely, so look for its cause.
+func TestTheLibraryHasNoWatchesToSetAgain(t *testing.T) {
+	s := open(t, testserver.StartZooKeeper(t).Addr(), 30*time.Second)
+	_, err := s.Watch(testlock.Long(t), "/")
+	require.NoError(t, err)
+	require.Zero(t, reflect.ValueOf(s.client).Elem().FieldByName("watchers").Len())
 }

@@ -2,15 +2,17 @@ package zksession
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 
 	gozk "github.com/go-zookeeper/zk"
 )
 
-// Watch returns a channel that is closed when a node changes, or at once if it does not exist.
+// Watch returns a channel that is closed when a node changes, or at once if it does not exist. It is also closed when the
+// session gets a new connection, because the server forgets the watches of the old one. So the caller has to look at the node.
 //
-// All who watch a node share one watch, which stays when they leave. Otherwise, many short waits for the same node would
-// leave many watches behind, because the library cannot remove them.
+// All who watch a node share one watch, which stays when they leave. The library cannot remove it, and the next wait for
+// the same node needs no request.
 func (s *Session) Watch(ctx context.Context, path string) (changed <-chan struct{}, err error) {
 	s.mu.Lock()
 	w := s.watches[path]
@@ -24,7 +26,7 @@ func (s *Session) Watch(ctx context.Context, path string) (changed <-chan struct
 		return w, nil
 	}
 	_, err = Do(ctx, s, func(client *gozk.Conn) (struct{}, error) {
-		_, _, _, err := client.GetW(path)
+		_, _, err := client.Get(path) // addWatchFlag makes this request set the watch
 		return struct{}{}, err
 	})
 	if err != nil {
@@ -36,11 +38,43 @@ func (s *Session) Watch(ctx context.Context, path string) (changed <-chan struct
 	return w, err
 }
 
+// addWatchFlag sees each request before it is sent. If the request reads a node that somebody wants to watch, addWatchFlag
+// changes it so that the server also sets a watch.
+//
+// GetW of the library sends the same bytes. But then the library remembers the watch, and sets it again on the next
+// connection. That code has a data race in v1.0.4: sendSetWatches reads lastZxid while recvLoop writes it. It would make
+// the tests of our users fail now and then.
+func (s *Session) addWatchFlag(request []byte) {
+	// The request has four numbers: its length, its id, the operation, and the length of the path. The path and the flag follow.
+	const operationAt, pathAt, getData = 8, 16, 4
+	flagAt := len(request) - 1
+	if flagAt < pathAt || binary.BigEndian.Uint32(request[operationAt:]) != getData {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.watches[string(request[pathAt:flagAt])] != nil {
+		request[flagAt] = 1
+	}
+}
+
 // onEvent is called by the library. It must not block.
 func (s *Session) onEvent(e gozk.Event) {
-	if e.Type != gozk.EventSession {
+	switch {
+	case e.Type != gozk.EventSession:
 		s.notify(e.Path)
+	case e.State == gozk.StateHasSession: // on a new connection
+		s.notifyAll()
 	}
+}
+
+func (s *Session) notifyAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, w := range s.watches {
+		close(w)
+	}
+	clear(s.watches)
 }
 
 func (s *Session) notify(path string) {
