@@ -195,7 +195,7 @@ func (r *round) stopped(ctx context.Context, except int) (meeting, error) {
 		if err := m.Pause(); err != nil {
 			return m, err
 		}
-		if time.Until(m.finish) > r.Work/5 { // a signal takes a moment, too
+		if time.Until(m.finish) > r.Work/5 { // with a margin for systems on which Pause does not wait
 			return m, nil
 		}
 		// We came too late: it may have sent its COMMIT, which nobody can take back.

@@ -86,8 +86,14 @@ func (p *Process) Follow(each func(line string)) {
 	}
 }
 
-// Pause stops the process, with its renewals and all.
-func (p *Process) Pause() error { return p.cmd.Process.Signal(syscall.SIGSTOP) }
+// Pause stops the process, and so its renewals. On Linux, it returns when all threads have stopped. On a busy machine,
+// some of them go on for many milliseconds after the signal.
+func (p *Process) Pause() error {
+	if err := p.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	return waitUntilStopped(p.cmd.Process.Pid)
+}
 
 // Resume lets it go on.
 func (p *Process) Resume() error { return p.cmd.Process.Signal(syscall.SIGCONT) }
