@@ -52,7 +52,7 @@ func run(ctx context.Context) error {
 	if err := pg.Migrate(ctx, db); err != nil { // creates the tables of the fence
 		return err
 	}
-	if _, err := db.Exec(ctx, "CREATE TABLE IF NOT EXISTS prices (product text PRIMARY KEY, cents int)"); err != nil {
+	if err := createTable(ctx, db); err != nil {
 		return err
 	}
 
@@ -115,6 +115,17 @@ func copyPrices(ctx context.Context, db *pgxpool.Pool, metrics *fencelockotel.Ob
 	}
 	return admitted(func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "INSERT INTO prices VALUES ('mug', $1) ON CONFLICT (product) DO UPDATE SET cents = $1", cents)
+		return err
+	})
+}
+
+// createTable takes a lock, because CREATE TABLE IF NOT EXISTS can fail if two machines run it at the same moment.
+func createTable(ctx context.Context, db *pgxpool.Pool) error {
+	return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		if _, err := pg.TxLock(ctx, tx, "create prices"); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, "CREATE TABLE IF NOT EXISTS prices (product text PRIMARY KEY, cents int)")
 		return err
 	})
 }

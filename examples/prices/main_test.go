@@ -5,13 +5,17 @@ import (
 	"io"
 	"os/exec"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/examples/internal/storytest"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/pg"
 )
 
 func TestMain(m *testing.M) { storytest.Main(m) }
@@ -52,4 +56,20 @@ func TestOneMachineCopiesThePrices(t *testing.T) {
 	}
 	require.ElementsMatch(t, []string{"copied the prices", "another machine does it"}, []string{<-reports, <-reports})
 	require.Equal(t, []string{"mug"}, database.Strings("SELECT product FROM prices"))
+}
+
+func TestMachinesMayStartAtTheSameMoment(t *testing.T) {
+	database := testserver.StartPostgres(t)
+	db, err := pgxpool.New(t.Context(), database.URL())
+	require.NoError(t, err)
+	defer db.Close()
+	require.NoError(t, pg.Migrate(t.Context(), db))
+	for range 20 {
+		var machines sync.WaitGroup
+		for range 4 {
+			machines.Go(func() { assert.NoError(t, createTable(t.Context(), db)) })
+		}
+		machines.Wait()
+		database.Exec("DROP TABLE prices")
+	}
 }
