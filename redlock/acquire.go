@@ -90,6 +90,11 @@ func (d *driver) runRound(ctx context.Context, r lease.Request, place []string) 
 			return lease.Grant{}, ctx.Err()
 		case result == outdated:
 			if proposal, ok := d.tokens.nextProposal(r.Key, b, minimum, d.now(), size); ok {
+				// Usually, the release of the next block also ends this one. It does not if the next block is lower, or so much
+				// higher that a node may ignore its token.
+				if proposal.last < b.last || proposal.last > b.last+minute {
+					d.returnVotes(ctx, r, b.last, mayHold, place)
+				}
 				b = newBallot(len(d.nodes), proposal)
 				continue
 			}

@@ -433,3 +433,28 @@ func TestWaitsForNodesThatCanAgree(t *testing.T) {
 	e[2].Do("DEL", "fencelock/x")
 	release(t, acquire(t, l, "x"))
 }
+
+// A node ignores the token of a release if it is more than a day ahead. So such a release does not keep out an earlier
+// proposal of the same attempt that is still on its way.
+func TestLateProposalIsRefusedAfterAJumpOfTheTokens(t *testing.T) {
+	e := start(t, 3)
+	proxy := testserver.NewRedisProxy(t, e[0].Addr())
+	l := dial(t, []string{proxy.Addr(), e[1].Addr(), e[2].Addr()}, fencelock.TTL(time.Minute))
+	e[0].Do("SCRIPT", "LOAD", acquireText)
+	for _, s := range e[1:] {
+		s.Do("HSET", stateKey("x"), "counter", (clockNow() + 2*day).String())
+	}
+	isLowProposal := func(request []string) bool { // it ends with its last token and the TTL
+		n := len(request)
+		return request[n-1] == "60000" && request[n-2] < (clockNow()+day).String()
+	}
+	late, delayed := proxy.Record(isLowProposal), proxy.Hold(isLowProposal)
+	release(t, acquire(t, l, "x"))
+	delayed.Wait()
+	eventually(t, generous, "node 0 has learned that the proposal is over", func() bool {
+		return e[0].Do("HGET", stateKey("x"), "counter") != nil
+	})
+	_, err := late.Replay(0)
+	require.NoError(t, err)
+	require.Nil(t, e[0].Do("GET", "fencelock/x"))
+}
