@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 )
+
+const slots = 16384
 
 // Slot returns the hash slot of key in a cluster (the cluster specification's
 // "Hash tags").
@@ -12,7 +15,7 @@ func Slot(key string) uint16 {
 	if tag, ok := hashTag(key); ok {
 		key = tag
 	}
-	return crc16(key) % 16384
+	return crc16(key) % slots
 }
 
 // OwnKey returns a key for data that we keep about another key. It is in the hash slot of that key. It begins with prefix,
@@ -22,16 +25,21 @@ func OwnKey(prefix, key, suffix string) string {
 	if !tagged && !strings.Contains(key, "}") {
 		return prefix + "{" + key + "}" + suffix
 	}
-	if !tagged { // a hash tag cannot contain a closing brace, so find a number in the same slot
-		want := Slot(key)
-		for i := 0; ; i++ {
-			if tag = strconv.Itoa(i); crc16(tag)%16384 == want {
-				break
-			}
-		}
+	if !tagged { // a hash tag cannot contain a closing brace, so use a number in the same slot
+		tag = strconv.Itoa(numberInSlot()[Slot(key)])
 	}
 	return prefix + "{" + tag + "}" + key + suffix
 }
+
+// numberInSlot returns the lowest number in each hash slot. To search for one of them would take a millisecond each time.
+var numberInSlot = sync.OnceValue(func() []int {
+	const enough = 110_000 // each slot has a number below this one
+	numbers := make([]int, slots)
+	for n := enough; n >= 0; n-- {
+		numbers[crc16(strconv.Itoa(n))%slots] = n
+	}
+	return numbers
+})
 
 // CheckPrefix refuses a prefix with which OwnKey could return a key in another slot.
 func CheckPrefix(prefix string) error {

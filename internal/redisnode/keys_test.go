@@ -42,3 +42,14 @@ func BenchmarkOwnKeyOfClosingBrace(b *testing.B) {
 		OwnKey("", fmt.Sprint(i, "}"), ":state")
 	}
 }
+
+// Such a key needs a number in its slot. A search for it would make thousands of strings, and take a millisecond per key.
+func TestOwnKeyOfClosingBraceNeedsNoSearch(t *testing.T) {
+	require.Less(t, testing.AllocsPerRun(10, func() { OwnKey("fencelock/", "fencelock/{}", ":state") }), 100.0)
+}
+
+func TestEachSlotHasANumber(t *testing.T) {
+	for slot, n := range numberInSlot() {
+		require.EqualValues(t, slot, Slot(fmt.Sprint(n)))
+	}
+}
