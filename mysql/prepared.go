@@ -13,16 +13,16 @@ import (
 // the server more time than it needs to run them, because it does not have to parse their text again.
 type stmts struct {
 	mu    sync.Mutex
-	users int // how many calls of run have not returned
-	open  map[string]*sql.Stmt
+	users int                  // how many calls of run have not returned
+	open  map[string]*sql.Stmt // by text; nil while a goroutine prepares the statement
 }
 
-// run runs a prepared statement, or its text if the server does not prepare it. It returns the same as runner.exec.
+// run runs a prepared statement, or its text if it is not prepared. It returns the same as runner.exec.
 func (d *leases) run(ctx context.Context, statement string, v values) (result uint64, err error) {
 	text, args := d.prepared(statement, v)
-	stmt, err := d.stmts.take(ctx, d.db, text)
+	stmt := d.stmts.take(ctx, d.db, text)
 	defer d.stmts.give()
-	if err == nil {
+	if stmt != nil {
 		err = sqlkit.Retry(ctx, isRetryable, func() error {
 			res, err := stmt.ExecContext(ctx, args...)
 			result, err = resultOf(ctx, res, err)
@@ -35,33 +35,31 @@ func (d *leases) run(ctx context.Context, statement string, v values) (result ui
 	return result, err
 }
 
-// take returns a statement that stays open until give.
-func (s *stmts) take(ctx context.Context, db *sql.DB, text string) (*sql.Stmt, error) {
+// take returns a statement that stays open until give. It returns nil if the statement cannot be prepared, or if another
+// goroutine is preparing it. A second copy would have to be closed, and Stmt.Close waits, without a context, for whoever
+// uses its connection by then.
+func (s *stmts) take(ctx context.Context, db *sql.DB, text string) *sql.Stmt {
 	s.mu.Lock()
 	s.users++
-	stmt := s.open[text]
-	s.mu.Unlock()
-	if stmt != nil {
-		return stmt, nil
+	if stmt, known := s.open[text]; known {
+		s.mu.Unlock()
+		return stmt
 	}
+	if s.open == nil {
+		s.open = make(map[string]*sql.Stmt)
+	}
+	s.open[text] = nil
+	s.mu.Unlock()
+
 	stmt, err := db.PrepareContext(ctx, text)
-	if err != nil {
-		return nil, err
-	}
 	s.mu.Lock()
-	first := s.open[text]
-	if first == nil {
-		if s.open == nil {
-			s.open = make(map[string]*sql.Stmt)
-		}
-		s.open[text] = stmt
+	defer s.mu.Unlock()
+	if err != nil {
+		delete(s.open, text) // the next call tries again
+		return nil
 	}
-	s.mu.Unlock()
-	if first == nil {
-		return stmt, nil
-	}
-	_ = stmt.Close() // another goroutine was faster
-	return first, nil
+	s.open[text] = stmt
+	return stmt
 }
 
 func (s *stmts) give() {
