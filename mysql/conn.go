@@ -84,8 +84,9 @@ func (d *sessions) connect(ctx context.Context) (*conn, error) {
 	}
 	c.inUse <- struct{}{} // until it is ready
 	defer func() { <-c.inUse }()
-	// Connections that were unused in the pool may be dead. Each of them fails only once.
-	for dead := d.pool.db.Stats().Idle; ; dead-- {
+	// Connections that were unused in the pool may be dead. Each of them fails only once. Even a new one may be dead:
+	// go-sql-driver closes it, but returns no error, if the context of withPool ends just as the login succeeds.
+	for dead := d.pool.db.Stats().Idle + 2; ; dead-- {
 		err = withPool(ctx, d.pool.db, func(ctx context.Context) (err error) {
 			c.db, err = d.pool.db.Conn(ctx)
 			return failure(ctx, err)

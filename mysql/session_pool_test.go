@@ -3,6 +3,7 @@ package mysql_test
 import (
 	"context"
 	"database/sql"
+	sqldriver "database/sql/driver"
 	"fmt"
 	"sync"
 	"testing"
@@ -140,4 +141,30 @@ func TestDeadConnectionsOfThePoolAreReplaced(t *testing.T) {
 			require.NoError(t, l.Close(long(t)))
 		}
 	}
+}
+
+// go-sql-driver may return a closed connection, and no error, if the context ends just as the login succeeds.
+func TestNewConnectionThatIsClosedIsReplaced(t *testing.T) {
+	config, err := driver.ParseDSN(database(t).DSN())
+	require.NoError(t, err)
+	connector, err := driver.NewConnector(config)
+	require.NoError(t, err)
+	for method, newLocker := range sessionMethods {
+		db := sql.OpenDB(&closesFirstConnection{Connector: connector})
+		t.Cleanup(func() { _ = db.Close() })
+		release(t, acquire(t, open(t, newLocker, db), method))
+	}
+}
+
+type closesFirstConnection struct {
+	sqldriver.Connector
+	first sync.Once
+}
+
+func (c *closesFirstConnection) Connect(ctx context.Context) (sqldriver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err == nil {
+		c.first.Do(func() { err = conn.Close() })
+	}
+	return conn, err
 }
