@@ -52,8 +52,12 @@ func (p *Process) signal(s syscall.Signal) error {
 // busy. It is called with the lock held.
 func (p *Process) kill() {
 	if p.command.Tree && p.cmd.Process.Signal(syscall.SIGSTOP) == nil && stopped(p.cmd.Process.Pid, "TZ") {
-		for _, pid := range children(p.cmd.Process.Pid) {
+		pids := children(p.cmd.Process.Pid)
+		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
+		}
+		for _, pid := range pids {
+			stopped(pid, "Z") // until then, a new child may still have the listening socket of its parent
 		}
 	}
 	_ = p.cmd.Process.Kill()
