@@ -130,7 +130,9 @@ func (c *conn) Read(p []byte) (int, error) {
 // more, and gives each request one error. If it got the error here, it would give some requests two, and wait forever for
 // somebody to receive the second one.
 func (c *conn) Write(p []byte) (int, error) {
-	c.dialer.session.addWatchFlag(p) // the library writes each request in one piece
+	if c.replied { // the request for the session has another format
+		c.dialer.session.addWatchFlag(p) // the library writes each request in one piece
+	}
 	if _, err := c.Conn.Write(p); err != nil {
 		_ = c.Close()
 	}
