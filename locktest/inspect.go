@@ -191,20 +191,31 @@ func breakEndsOnlyOneLease(t *tester) {
 // accepts the token of the present holder, whichever goroutine that is.
 func breakAcceptsTokenOfPassedLock(t *tester) {
 	l, other, name := t.newLocker(t.shortTTL()), t.newLocker(), t.newName()
-	lock := t.acquire(l, name)
-	next := t.acquireInBackground(t.withTimeout(longWait), l, name)
+	var lock fencelock.Lock
 	t.waitUntil("the lock is passed on", longWait, func() bool {
-		t.release(lock)
-		got := <-next
-		if got.err != nil {
-			t.Fatal(got.err)
+		// A lock is passed on only in the first milliseconds after its grant. So two goroutines wait before the grant, and
+		// the first of them releases the lock at once.
+		blocker := t.acquire(other, name)
+		a, b := t.acquireInBackground(t.withTimeout(longWait), l, name), t.acquireInBackground(t.withTimeout(longWait), l, name)
+		nextHolder := func() fencelock.Lock {
+			var got acquireResult
+			select {
+			case got = <-a:
+			case got = <-b:
+			}
+			if got.err != nil {
+				t.Fatal(got.err)
+			}
+			return got.lock
 		}
-		lock = got.lock
-		if lock.Token() != t.status(other, name).Token {
-			return true
+		t.release(blocker)
+		t.release(nextHolder())
+		lock = nextHolder()
+		passed := lock.Token() != t.status(other, name).Token // the server knows only the first token of a grant
+		if !passed {
+			t.release(lock)
 		}
-		next = t.acquireInBackground(t.withTimeout(longWait), l, name) // this goroutine came too late
-		return false
+		return passed
 	})
 	t.breakLock(other, name, lock.Token())
 	t.waitForLoss(lock, t.backend.TTL+shortWait)

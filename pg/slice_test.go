@@ -87,8 +87,10 @@ func TestCancelledStatementIsRepeated(t *testing.T) {
 			done <- err
 		}()
 		waiting(t, l, "a", 1)
-		require.Equal(t, []string{"t"}, db.Strings(`SELECT pg_cancel_backend(pid) FROM pg_stat_activity
-			WHERE application_name LIKE 'fencelock%' AND wait_event_type = 'Lock' AND datname = current_database()`))
+		eventually(t, func() bool { // the server shows the wait event only while the statement sleeps
+			return len(db.Strings(`SELECT pg_cancel_backend(pid) FROM pg_stat_activity
+				WHERE application_name LIKE 'fencelock%' AND wait_event_type = 'Lock' AND datname = current_database()`)) == 1
+		}, "the waiting statement is cancelled")
 		waiting(t, l, "a", 1)
 		release(t, lock)
 		require.NoError(t, <-done)
