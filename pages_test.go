@@ -112,10 +112,11 @@ var exceptions = map[string]struct {
 
 	"go -C examples run ./prices":                {runBy: "examples/prices/main_test.go, because the program never ends"},
 	"go get github.com/fencelock/fencelock/otel": {runBy: "scripts/test-release, with a module proxy of its own"},
-	"make lint":      {runBy: ".ci/run"},
-	"make test":      {runBy: ".ci/run"},
-	"make test-long": {runBy: ".ci/run"},
-	".ci/run":        {runBy: "CI"},
+	"make lint":               {runBy: ".ci/run"},
+	"make test":               {runBy: ".ci/run"},
+	"make test-other-servers": {runBy: ".ci/run"},
+	"make test-long":          {runBy: ".ci/run"},
+	".ci/run":                 {runBy: "CI"},
 	"make torture SEED=1 BACKEND=redis DURATION=90s": {runBy: "nightly.yml, and make test-long for 15 seconds"},
 	"make torture-mustfail":                          {runBy: "make test-long"},
 }
