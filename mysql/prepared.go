@@ -9,8 +9,8 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// stmts keeps prepared statements. database/sql prepares each of them on a connection when it first runs there. That saves
-// the server more time than it needs to run them, because it does not have to parse their text again.
+// stmts keeps prepared statements. database/sql prepares each of them on a connection when it first runs there. This is worth
+// the effort, because the server needs longer to parse our statements than to run them.
 type stmts struct {
 	mu    sync.Mutex
 	users int                  // how many calls of run have not returned
@@ -36,8 +36,10 @@ func (d *leases) run(ctx context.Context, statement string, v values) (result ui
 }
 
 // take returns a statement that stays open until give. It returns nil if the statement cannot be prepared, or if another
-// goroutine is preparing it. A second copy would have to be closed, and Stmt.Close waits, without a context, for whoever
-// uses its connection by then.
+// goroutine is preparing it. The caller must call give even then.
+//
+// If two goroutines prepared the same text, one would have to close its copy. We avoid that, because Stmt.Close waits for
+// whoever uses the connection by then, and no context ends that wait.
 func (s *stmts) take(ctx context.Context, db *sql.DB, text string) *sql.Stmt {
 	s.mu.Lock()
 	s.users++

@@ -73,7 +73,7 @@ func (d *driver) runRound(ctx context.Context, r lease.Request, place []string) 
 			result = b.result(missing)
 			return result != undecided
 		})
-		if result == undecided && ctx.Err() == nil { // otherwise nodes that we should wait for may still answer
+		if result == undecided && ctx.Err() == nil { // after a cancellation, the missing votes still count
 			result = b.result(0)
 		}
 		if result == won {
@@ -90,15 +90,16 @@ func (d *driver) runRound(ctx context.Context, r lease.Request, place []string) 
 			return lease.Grant{}, ctx.Err()
 		case result == outdated:
 			if proposal, ok := d.tokens.nextProposal(r.Key, b, minimum, d.now(), size); ok {
-				// Usually, the release of the next block also ends this one. It does not if the next block is lower, or so much
-				// higher that a node may ignore its token.
+				// Usually, the release of the next block also frees the nodes that accepted this one, and makes the others refuse
+				// it if it arrives late. That fails if the next block is lower, or if a node ignores it because it is a day
+				// ahead. We do not know how close to that limit a silent node is, so any jump of a minute counts.
 				if proposal.last < b.last || proposal.last > b.last+minute {
 					d.returnVotes(ctx, r, b.last, mayHold, place)
 				}
 				b = newBallot(len(d.nodes), proposal)
 				continue
 			}
-			if len(b.leftAtHolder()) == 0 { // otherwise there may be a common token when that lock has ended
+			if len(b.leftAtHolder()) == 0 { // a node at which somebody has the lock may accept a token later
 				return lease.Grant{}, d.noCommonToken(ctx, r, b, minimum)
 			}
 		case answered(errs) < d.quorum():
