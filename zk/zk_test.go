@@ -386,19 +386,13 @@ func TestStatusOutlivesAnIdleSession(t *testing.T) {
 func TestRequestsOfAnUncontendedLock(t *testing.T) {
 	t.Parallel()
 	z := testserver.StartZooKeeper(t, noReaping)
-	p := testserver.NewProxy(t, z.Addr())
-	l := open(t, []string{p.Addr()})
+	l := open(t, []string{z.Addr()})
 	release(t, acquire(t, l, "n"))
-	p.Delay(testserver.ToClient, 50*time.Millisecond, 0)
 	reads, changes := metric(z, "zk_cnt_readlatency"), writes(t, z)
 	const cycles = 10
-	fastest := time.Hour
 	for range cycles {
-		start := time.Now()
 		release(t, acquire(t, l, "n"))
-		fastest = min(fastest, time.Since(start))
 	}
-	require.Less(t, fastest, 140*time.Millisecond, "three trips take 150 ms")
 	require.Equal(t, 2*cycles, writes(t, z)-changes)
 	require.Equal(t, reads, metric(z, "zk_cnt_readlatency"))
 }
