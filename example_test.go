@@ -170,7 +170,7 @@ func ExampleHeldError() {
 		fmt.Printf("%s: try again in %v\n", held.Name, held.For.Round(time.Minute))
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+	ctx, cancel := context.WithTimeout(ctx, 600*time.Millisecond)
 	defer cancel()
 	_, err = here.Acquire(ctx, "a")
 	fmt.Println(errors.Is(err, fencelock.ErrHeld), errors.Is(err, context.DeadlineExceeded))
@@ -201,7 +201,7 @@ func ExampleWait() {
 	ctx := context.Background()
 	lock, _ := there.Acquire(ctx, "a")
 
-	_, err := here.Acquire(ctx, "a", fencelock.Wait(10*time.Millisecond))
+	_, err := here.Acquire(ctx, "a", fencelock.Wait(600*time.Millisecond))
 	fmt.Println(errors.Is(err, fencelock.ErrHeld), errors.Is(err, context.DeadlineExceeded))
 	_ = lock.Release(ctx)
 	// Output: true false

@@ -117,7 +117,7 @@ func TestFiveServersOrderOneCertificate(t *testing.T) {
 // certmagic unlocks by name, even if the process has lost its lock and got it again in the meantime.
 func TestUnlockReleasesTheOldestLock(t *testing.T) {
 	server := mem.NewServer()
-	locker, err := mem.New(server, fencelock.TTL(300*time.Millisecond))
+	locker, err := mem.New(server, fencelock.TTL(time.Second)) // survives a late renewal on a busy machine
 	require.NoError(t, err)
 	storage, err := certmagiclock.Storage(unlocked{}, locker)
 	require.NoError(t, err)

@@ -145,12 +145,17 @@ func TestLeadersOfFiveProcesses(t *testing.T) {
 			}
 		})
 	}
+	// Each process has its own reader, so a refusal can arrive before the line of the leader who has caused it.
+	wasRefused := map[fencelock.Token]bool{}
 	await := func(what string, is func(fencelock.Token) bool) event {
 		t.Helper()
 		timeout := time.After(time.Minute)
 		for {
 			select {
 			case e := <-events:
+				if e.what == "refused" {
+					wasRefused[e.token] = true
+				}
 				if e.what == what && is(e.token) {
 					return e
 				}
@@ -170,7 +175,17 @@ func TestLeadersOfFiveProcesses(t *testing.T) {
 			leader = await("leads", func(fencelock.Token) bool { return true })
 			require.Greater(t, leader.token, old.token)
 		}
-		refused := func() { await("refused", func(token fencelock.Token) bool { return token == old.token }) }
+		refused := func() {
+			if !wasRefused[old.token] {
+				await("refused", func(token fencelock.Token) bool { return token == old.token })
+			}
+		}
+		require.Eventually(t, func() bool {
+			mu.Lock()
+			defer mu.Unlock()
+			_, sampled := terms[old.token]
+			return sampled
+		}, time.Minute, time.Millisecond, "IsLeader is true before the test ends the term")
 		switch i % 4 {
 		case 0:
 			old.process.Send("resign")

@@ -139,10 +139,12 @@ func TestALateRequestOfACancelledAcquireIsRefused(t *testing.T) {
 	e := testserver.StartEtcd(t)
 	c := client(t, e.Addr())
 	come, result := make(chan struct{}), make(chan *pb.TxnResponse, 1)
-	l := tapped(t, e, delayed(etcd.QueuePrefix("fencelock/late"), come, result))
+	ctx, cancel := context.WithCancel(long(t))
+	defer cancel()
+	l := tapped(t, e, delayed(etcd.QueuePrefix("fencelock/late"), cancel, come, result))
 	kept := acquire(t, l, "kept")
-	_, err := l.Acquire(long(t), "late", fencelock.Wait(50*time.Millisecond))
-	require.ErrorIs(t, err, context.DeadlineExceeded)
+	_, err := l.Acquire(ctx, "late")
+	require.ErrorIs(t, err, context.Canceled)
 	eventually(t, func() bool { return len(keys(t, c, "fencelock/late%cancelled-")) == 1 }, "the attempt is undone")
 	close(come)
 	require.False(t, (<-result).Succeeded)
@@ -207,9 +209,15 @@ func TestARepeatedRequestForASharedLockChangesNothing(t *testing.T) {
 }
 
 // delayed makes a transaction that ends with writing a key with this prefix reach the server only when come is closed, although its
-// caller has gone.
-func delayed(prefix string, come <-chan struct{}, result chan<- *pb.TxnResponse) grpc.DialOption {
-	return delayedIf(func(txn *pb.TxnRequest) bool { return writes(txn, prefix) }, come, result)
+// caller has gone. It calls giveUp as soon as the transaction is on its way.
+func delayed(prefix string, giveUp func(), come <-chan struct{}, result chan<- *pb.TxnResponse) grpc.DialOption {
+	return delayedIf(func(txn *pb.TxnRequest) bool {
+		late := writes(txn, prefix)
+		if late {
+			giveUp()
+		}
+		return late
+	}, come, result)
 }
 
 // writes reports whether a transaction ends with writing a key with this prefix.

@@ -74,7 +74,7 @@ func TestWhoHasGivenUpNoLongerCounts(t *testing.T) {
 	l, waiter := open(t, mysql.NewLease, dial(t, s.DSN())), open(t, mysql.NewLease, dial(t, s.DSN()))
 	for range 5 {
 		lock := acquire(t, l, "n")
-		_, err := waiter.Acquire(long(t), "n", fencelock.Wait(300*time.Millisecond))
+		err := giveUp(t, waiter, "n", 300*time.Millisecond)
 		require.ErrorIs(t, err, fencelock.ErrHeld)
 		eventually(t, func() bool {
 			status, err := l.Status(long(t), "n")
@@ -109,8 +109,8 @@ func TestHolderAndMinHold(t *testing.T) {
 	const holder, hold = "web-3 importer[4121] ☕", 1500 * time.Millisecond
 	for range 2 {
 		l := open(t, mysql.NewLease, dial(t, s.DSN()), fencelock.Holder(holder))
+		start := time.Now() // the hold begins before Acquire returns
 		lock := acquire(t, l, "n", fencelock.MinHold(hold))
-		start := time.Now()
 		_, err := other.TryAcquire(long(t), "n")
 		var held *fencelock.HeldError
 		require.ErrorAs(t, err, &held)
@@ -118,8 +118,7 @@ func TestHolderAndMinHold(t *testing.T) {
 		status, err := other.Status(long(t), "n")
 		require.NoError(t, err)
 		require.Equal(t, holder, status.Holder)
-		_, err = other.Acquire(long(t), "n", fencelock.Wait(500*time.Millisecond)) // a busy server must be able to answer in time
-		require.ErrorContains(t, err, "web-3")
+		require.ErrorContains(t, giveUp(t, other, "n", 50*time.Millisecond), "web-3")
 		release(t, lock)
 		require.NoError(t, l.Close(long(t)))
 

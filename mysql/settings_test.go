@@ -248,9 +248,16 @@ func TestWaitersKeepTheirPlaceInTheQueue(t *testing.T) {
 				lock := acquire(t, open(t, newLocker, db), t.Name())
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 				defer cancel()
+				queued := func(n int) {
+					eventually(t, func() bool {
+						return len(s.Strings("SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND STATE = 'User lock'")) == n
+					}, "the waiter is in the queue")
+				}
 				first := waitFor(ctx, open(t, newLocker, db), t.Name())
+				queued(1)
 				time.Sleep(c.wait)
 				second := waitFor(ctx, open(t, newLocker, db), t.Name())
+				queued(2)
 				time.Sleep(c.hold)
 				release(t, lock)
 				select {
@@ -315,9 +322,10 @@ func TestAdmitSaysThatAnotherTransactionIsOpen(t *testing.T) {
 	require.ErrorContains(t, err, "innodb_lock_wait_timeout")
 	require.ErrorContains(t, err, "idle_transaction_timeout")
 
+	late := begin(dial(t, s.DSN())) // connecting must not use up the second
 	ctx, cancel := context.WithTimeout(long(t), time.Second)
 	defer cancel()
-	err = admitIn(begin(dial(t, s.DSN())), ctx, 2)
+	err = admitIn(late, ctx, 2)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.ErrorContains(t, err, "idle_transaction_timeout")
 	require.NoError(t, frozen.Rollback())

@@ -172,8 +172,8 @@ func TestHolderAndMinHold(t *testing.T) {
 	const holder, hold = "web-3 importer[4121] ☕", 1500 * time.Millisecond
 	for range 2 {
 		l := open(t, connect(t, server.URL()), fencelock.Holder(holder))
+		start := time.Now() // the hold begins before Acquire returns
 		lock := acquire(t, l, "n", fencelock.MinHold(hold))
-		start := time.Now()
 		_, err := other.TryAcquire(long(t), "n")
 		var held *fencelock.HeldError
 		require.ErrorAs(t, err, &held)
@@ -181,8 +181,7 @@ func TestHolderAndMinHold(t *testing.T) {
 		status, err := other.Status(long(t), "n")
 		require.NoError(t, err)
 		require.Equal(t, holder, status.Holder)
-		_, err = other.Acquire(long(t), "n", fencelock.Wait(50*time.Millisecond))
-		require.ErrorContains(t, err, "web-3")
+		require.ErrorContains(t, giveUp(t, other, "n", 50*time.Millisecond), "web-3")
 		release(t, lock)
 		require.NoError(t, l.Close(long(t)))
 

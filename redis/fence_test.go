@@ -190,18 +190,30 @@ func TestAnAbandonedWriteDoesNotComeBack(t *testing.T) {
 		f := newFence(t, c.client)
 		require.NoError(t, f.Set(long(t), "n", 1, "data", "v0")) // loads the script
 		first, second := fmt.Sprint("first ", i), fmt.Sprint("second ", i)
-		trap := c.disturb(testserver.Named("EVALSHA"))
 		before := s.Calls("EVALSHA")
 		ctx, cancel := context.WithCancel(context.Background())
-		go func() { trap.Wait(); cancel() }()
+		trap := c.disturb(cancelAtScript(cancel))
 		err := f.Set(ctx, "n", 1, "data", first)
 		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, fencelock.ErrStale)
+		trap.Wait()
 		require.NoError(t, f.Set(long(t), "n", 1, "data", second))
 		eventually(t, func() bool { return s.Calls("EVALSHA") >= before+c.copies }, "all but the held copy have arrived")
 		trap.Release()
 		eventually(t, func() bool { return s.Calls("EVALSHA") >= before+c.copies+1 }, "all have arrived")
 		require.Equal(t, second, s.Do("GET", "data"))
+	}
+}
+
+// cancelAtScript matches a script call and cancels before the proxy goes on. If another goroutine cancelled, the call
+// could be repeated and succeed before that.
+func cancelAtScript(cancel context.CancelFunc) testserver.Match {
+	return func(request []string) bool {
+		matches := testserver.Named("EVALSHA")(request)
+		if matches {
+			cancel()
+		}
+		return matches
 	}
 }
 

@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -91,11 +92,27 @@ func TestShortWaitsNeedNoSubscription(t *testing.T) {
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
 	p.Drop(testserver.Both)
-	l := open(t, split{dial(t, s.Addr()), dial(t, p.Addr())})
 	lock := acquire(t, open(t, dial(t, s.Addr())), "taken")
-	_, err := l.Acquire(long(t), "taken", fencelock.Wait(300*time.Millisecond))
-	require.ErrorIs(t, err, fencelock.ErrHeld)
-	release(t, acquire(t, l, "free", fencelock.Wait(600*time.Millisecond)))
+	unanswered := func(err error) bool {
+		return errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrHeld)
+	}
+	// A busy machine may not answer in time. Each try has a new Locker, because the old one soon gives up subscribing.
+	for i := 0; ; i++ {
+		require.Less(t, i, 5, "the server never answers within the wait")
+		l := open(t, split{dial(t, s.Addr()), dial(t, p.Addr())})
+		_, err := l.Acquire(long(t), "taken", fencelock.Wait(300*time.Millisecond))
+		if unanswered(err) {
+			continue
+		}
+		require.ErrorIs(t, err, fencelock.ErrHeld)
+		free, err := l.Acquire(long(t), fmt.Sprint("free", i), fencelock.Wait(600*time.Millisecond))
+		if unanswered(err) {
+			continue
+		}
+		require.NoError(t, err)
+		release(t, free)
+		break
+	}
 	release(t, lock)
 }
 

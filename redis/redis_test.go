@@ -56,7 +56,7 @@ func TestNewRefuses(t *testing.T) {
 
 func TestKeys(t *testing.T) {
 	s := testserver.StartRedis(t)
-	l := open(t, dial(t, s.Addr()))
+	l := open(t, dial(t, s.Addr()), fencelock.Holder("")) // else the name is added after 100 ms
 	lock := acquire(t, l, "a/b", fencelock.TTL(10*time.Second))
 	require.Equal(t, "string", s.Do("TYPE", "fencelock/a/b"))
 	require.Regexp(t, fmt.Sprintf("^[0-9a-f]{32}:%d:[0-9]+$", lock.Token()), s.Do("GET", "fencelock/a/b"))
@@ -235,17 +235,24 @@ func TestForgottenScriptsAreSentAgain(t *testing.T) {
 	l := open(t, dial(t, s.Addr()), fencelock.TTL(time.Second))
 	lock := acquire(t, l, "n")
 	s.Do("SCRIPT", "FLUSH")
-	seen := s.Calls("EVAL")
-	eventually(t, func() bool { return s.Calls("EVAL") > seen }, "a renewal finds no script")
+	scripts := func() string { return s.Info("memory")["number_of_cached_scripts"] }
+	eventually(t, func() bool { return scripts() != "0" }, "a renewal finds no script")
 	s.Do("SCRIPT", "FLUSH")
 	release(t, lock)
 	s.Do("SCRIPT", "FLUSH")
 	cycle(t, l, "n")
-	before := s.Calls("EVAL")
-	for range 10 {
-		cycle(t, l, "n")
+	for i := 0; ; i++ {
+		known, before := scripts(), s.Calls("EVAL")
+		for range 10 {
+			cycle(t, l, "n")
+		}
+		after := s.Calls("EVAL")
+		if scripts() != known && i < 2 {
+			continue // a slow cycle has needed another script for the first time, for example to renew
+		}
+		require.Equal(t, before, after, "by hash after the first")
+		return
 	}
-	require.Equal(t, before, s.Calls("EVAL"), "by hash after the first")
 }
 
 // No time of the client's clock is sent, so whatever that says changes

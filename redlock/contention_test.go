@@ -213,7 +213,7 @@ func TestTokensRiseAfterANodeWasWiped(t *testing.T) {
 	e[1].Do("FLUSHALL") // and this one was not needed so far
 	last := lock.Token()
 	for range 20 {
-		lock := acquire(t, dial(t, e.addrs()), "x")
+		lock := acquire(t, dial(t, e.addrs(), NodeTimeout(generous)), "x") // it waits a tenth of that for the third node
 		require.Greater(t, lock.Token(), last)
 		last = lock.Token()
 		release(t, lock)

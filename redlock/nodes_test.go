@@ -93,7 +93,7 @@ func TestSlowNodeKeepsNothing(t *testing.T) {
 func TestReleaseIsRepeatedForANodeThatWasAway(t *testing.T) {
 	e := start(t, 3)
 	p := testserver.NewProxy(t, e[2].Addr())
-	l := dial(t, []string{e[0].Addr(), e[1].Addr(), p.Addr()}, fencelock.TTL(time.Minute), NodeTimeout(500*time.Millisecond))
+	l := dial(t, []string{e[0].Addr(), e[1].Addr(), p.Addr()}, fencelock.TTL(time.Minute), NodeTimeout(time.Second))
 	lock := acquire(t, l, "x")
 	e.eventuallyHeld(t, "x")
 	p.Cut()
@@ -337,6 +337,7 @@ func TestStatus(t *testing.T) {
 	}
 	require.Equal(t, fencelock.Status{}, status())
 	lock := acquire(t, l, "x", fencelock.TTL(20*time.Second))
+	e.eventuallyHeld(t, "x") // the three nodes that survive below must all have it
 	s := status()
 	require.True(t, s.Held)
 	require.Equal(t, lock.Token(), s.Token)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/redisnode"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -102,6 +103,7 @@ func viaProxies(t *testing.T, e ensemble, opts ...fencelock.Option) (*Locker, li
 func TestDeadWaiterIsPassedOver(t *testing.T) {
 	e := start(t, 3)
 	lock := acquire(t, dial(t, e.addrs()), "x")
+	e.eventuallyHeld(t, "x") // otherwise a node may accept the waiter instead of queueing it
 	ctx, cancel := context.WithCancel(context.Background())
 	dying, proxies := viaProxies(t, e)
 	var dead sync.WaitGroup
@@ -125,6 +127,7 @@ func TestDeadWaiterIsPassedOver(t *testing.T) {
 func TestFrozenWaiterLosesItsTurn(t *testing.T) {
 	e := start(t, 3)
 	lock := acquire(t, dial(t, e.addrs()), "x")
+	e.eventuallyHeld(t, "x") // otherwise a node may accept the waiter instead of queueing it
 	ctx, cancel := context.WithCancel(context.Background())
 	frozen, proxies := viaProxies(t, e, fencelock.TTL(3*time.Second))
 	var dead sync.WaitGroup
@@ -178,7 +181,7 @@ func TestSubscribesOnlyToWait(t *testing.T) {
 	lock := acquire(t, l, "x")
 	require.Zero(t, channels())
 	got := waitInQueue(t, e, other, "x", 1)
-	require.Equal(t, len(e), channels())
+	eventually(t, generous, "subscribed at all nodes", func() bool { return channels() == len(e) })
 	release(t, lock)
 	release(t, receive(t, got))
 	eventually(t, generous, "nothing is left", func() bool { return len(e.residue()) == 0 })
@@ -212,9 +215,17 @@ func TestLowestPlaceIsWokenFirst(t *testing.T) {
 	require.Equal(t, held, ask(late, "20"))
 	require.Equal(t, held, ask(early, "10"))
 	require.Equal(t, held, ask(early, "10"), "again, in the same place")
-	require.Equal(t, ours, n.release(holder, now, forRelease))
+
+	// The node keeps the lock only for a moment, so it is prolonged in the same transaction as the release.
+	ctx, tx := within(t, generous), clients(t, n.server.Addr())[0].TxPipeline()
+	released := tx.Eval(ctx, releaseText, n.keys(), holder, now.String(), forRelease, n.driver.waiters.channel)
+	tx.PExpire(ctx, n.key, time.Minute)
+	_, err := tx.Exec(ctx)
+	require.NoError(t, err)
+	s, err := standingOf(redisnode.Result{Value: released.Val()})
+	require.NoError(t, err)
+	require.Equal(t, ours, s)
 	require.Equal(t, early, <-woken)
-	n.server.Do("PEXPIRE", n.key, "60000") // otherwise the node keeps the lock only for a moment
 	require.Equal(t, held, ask(other), "the lock is kept for the one that was woken")
 
 	// If that one has given up in the meantime, the next one is woken at once.

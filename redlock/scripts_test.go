@@ -27,7 +27,8 @@ type scriptNode struct {
 
 func newScriptNode(t *testing.T) *scriptNode {
 	server := testserver.SharedRedis(t)
-	n, err := redisnode.New(clients(t, server.Addr())[0])
+	// With a wrapped client, a call is not sent again just because its reply is a little slow.
+	n, err := redisnode.New(struct{ redisnode.Client }{clients(t, server.Addr())[0]})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, n.Wait(within(t, generous))) })
 	d := &driver{prefix: "fencelock/"}

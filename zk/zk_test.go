@@ -330,7 +330,7 @@ func TestRepeatedWaitsShareOneWatch(t *testing.T) {
 		}
 		return metric(z, "zk_cnt_readlatency") - before
 	}
-	wait()
+	eventually(t, func() bool { wait(); return watches() > 0 }, "a wait has had the time to set its watch")
 	eventually(t, func() bool { return wait() == 2 }, "a wait that reads the queue and the holder, and does not set a watch")
 	require.Equal(t, 1, watches())
 	release(t, lock)

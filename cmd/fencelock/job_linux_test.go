@@ -27,7 +27,7 @@ func TestALossEndsTheWholeGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := somewhere(t)
-			c := p.fence(append([]string{"run", "--ttl", "300ms", "--grace", "200ms"}, script(text)...)...)
+			c := p.fence(append([]string{"run", "--ttl", shortTTL, "--grace", "200ms"}, script(text)...)...)
 			var group int
 			require.NoError(t, json.Unmarshal([]byte(c.line()), &group))
 			p.steal()
@@ -157,7 +157,7 @@ func TestNothingOutlivesAKilledGuard(t *testing.T) {
 // A program can leave its group. That does not mean that it may work without the lock.
 func TestALossEndsEverythingThatTheProgramHasStarted(t *testing.T) {
 	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--ttl", "300ms"}, script(`setsid sh -c 'echo $$; exec sleep 60' & wait`)...)...)
+	c := p.fence(append([]string{"run", "--ttl", shortTTL}, script(`setsid sh -c 'echo $$; exec sleep 60' & wait`)...)...)
 	pid := number(t, c.line())
 	p.steal()
 	code, _, _ := c.wait()
@@ -199,7 +199,7 @@ func TestProcess1(t *testing.T) {
 			require.Equal(t, 7, code, stderr)
 			require.Equal(t, "told\n", stdout)
 
-			c := start(`exec 2>/dev/null; trap '' TERM; echo ready; `+idle, "--ttl", "300ms", "--grace", "100ms")
+			c := start(`exec 2>/dev/null; trap '' TERM; echo ready; `+idle, "--ttl", shortTTL, "--grace", "100ms")
 			require.Equal(t, "ready", c.line())
 			p.steal()
 			code, _, stderr = c.wait()

@@ -39,6 +39,9 @@ func TestMain(m *testing.M) {
 // patience is for a busy machine.
 const patience = 30 * time.Second
 
+// shortTTL lets fencelock notice a loss soon. The lock still survives if a busy machine delays a renewal by half a second.
+const shortTTL = "1s"
+
 // command is a running fencelock.
 type command struct {
 	t   *testing.T
@@ -244,7 +247,7 @@ func TestSignalsReachTheJob(t *testing.T) {
 
 func TestALossEndsTheJob(t *testing.T) {
 	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--ttl", "300ms"}, script(`exec 2>/dev/null; trap 'echo told; exit 0' TERM; echo ready; `+idle)...)...)
+	c := p.fence(append([]string{"run", "--ttl", shortTTL}, script(`exec 2>/dev/null; trap 'echo told; exit 0' TERM; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
 	p.steal()
 	require.Equal(t, "told", c.line())
@@ -256,7 +259,7 @@ func TestALossEndsTheJob(t *testing.T) {
 // A job that is stopped can hear of it.
 func TestALossWakesAStoppedJob(t *testing.T) {
 	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--ttl", "300ms", "--grace", "20s"}, script(`trap 'echo told; exit 0' TERM; echo ready; kill -STOP $$`)...)...)
+	c := p.fence(append([]string{"run", "--ttl", shortTTL, "--grace", "20s"}, script(`trap 'echo told; exit 0' TERM; echo ready; kill -STOP $$`)...)...)
 	require.Equal(t, "ready", c.line())
 	p.steal()
 	require.Equal(t, "told", c.line())
@@ -331,7 +334,7 @@ func TestUnreachable(t *testing.T) {
 
 func TestTheEventsInJSON(t *testing.T) {
 	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--json", "--ttl", "300ms"}, script(`exec 2>/dev/null; trap 'exit 0' TERM; echo ready; `+idle)...)...)
+	c := p.fence(append([]string{"run", "--json", "--ttl", shortTTL}, script(`exec 2>/dev/null; trap 'exit 0' TERM; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
 	token := p.status().Token.String()
 	p.steal()

@@ -192,7 +192,7 @@ func TestCtrlZ(t *testing.T) {
 func TestALossOnATerminalEndsOnlyTheJob(t *testing.T) {
 	p := somewhere(t)
 	c := p.console("-c", `trap 'echo "the shell was signalled"' TERM
-		$RUN --ttl 300ms --grace 100ms -- sh -c 'trap "" TERM; sleep 60 & echo "pid $!"; echo ready; wait' | (trap 'echo "the pipe was signalled"' TERM; cat)
+		$RUN --ttl `+shortTTL+` --grace 100ms -- sh -c 'trap "" TERM; sleep 60 & echo "pid $!"; echo ready; wait' | (trap 'echo "the pipe was signalled"' TERM; cat)
 		echo "code ${PIPESTATUS[0]}"`)
 	c.see("ready")
 	pid := c.number("pid ")

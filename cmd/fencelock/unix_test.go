@@ -300,7 +300,7 @@ func TestMessagesThatNobodyReadsBlockNothing(t *testing.T) {
 		return execute(t, []string{"FENCELOCK_ON=redis://" + on}, "/bin/sh", args...)
 	}
 
-	c := start(p.server.Addr(), append([]string{"--ttl", "300ms"}, script(`exec 2>/dev/null; trap 'echo told; exit 0' TERM; echo ready; `+idle)...)...)
+	c := start(p.server.Addr(), append([]string{"--ttl", shortTTL}, script(`exec 2>/dev/null; trap 'echo told; exit 0' TERM; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
 	p.steal()
 	require.Equal(t, "told", c.line())

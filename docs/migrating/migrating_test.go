@@ -34,16 +34,28 @@ type pair struct {
 // A second caller waits this long for a lock that it cannot have.
 const short = 300 * time.Millisecond
 
+// requireHeld says that a new call gives up with ErrHeld. It tries again if the server has not answered within wait.
+func requireHeld(t *testing.T, wait time.Duration, call func(context.Context, newCall) error) {
+	t.Helper()
+	var err error
+	for range 10 {
+		ctx, cancel := context.WithTimeout(t.Context(), wait)
+		err = call(ctx, func(context.Context, fencelock.Token) error { t.Error("both hold it"); return nil })
+		cancel()
+		if errors.Is(err, fencelock.ErrHeld) || !errors.Is(err, context.DeadlineExceeded) {
+			break
+		}
+	}
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+}
+
 // exclude says that neither runs while the other does.
 func (p pair) exclude(t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	require.NoError(t, p.old(ctx, func(context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, short)
-		defer cancel()
-		err := p.new(ctx, func(context.Context, fencelock.Token) error { return errors.New("both hold it") })
-		require.ErrorIs(t, err, fencelock.ErrHeld)
+		requireHeld(t, short, p.new)
 		return nil
 	}))
 	require.NoError(t, p.new(ctx, func(_ context.Context, token fencelock.Token) error {
@@ -132,10 +144,7 @@ func TestZooKeeper(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	require.NoError(t, zkOld(conn, func() error {
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		err := zkNew(ctx, []string{addr}, func(context.Context, fencelock.Token) error { return errors.New("both hold it") })
-		require.ErrorIs(t, err, fencelock.ErrHeld)
+		requireHeld(t, time.Second, func(ctx context.Context, f newCall) error { return zkNew(ctx, []string{addr}, f) })
 		return nil
 	}))
 	// The old one waits without a bound.

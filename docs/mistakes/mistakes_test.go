@@ -46,13 +46,23 @@ func newMem(t *testing.T, s *mem.Server, opts ...fencelock.Option) *mem.Locker {
 type seller func(context.Context, fencelock.Locker, *pgxpool.Pool) error
 
 // sellTwice lets two processes sell the only mug. The second waits for the lock while the first has it. It returns how
-// many mugs were sold.
-func sellTwice(t *testing.T, f seller) string {
+// many mugs were sold. With overlap, the first commit lasts until the second sale, but at most ten seconds.
+func sellTwice(t *testing.T, f seller, overlap bool) string {
 	server, db := openShop(t)
 	// Each commit of a sale takes a while.
 	server.Exec(`
 		CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.3); RETURN NULL; END $$;
 		CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON sales DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait()`)
+	if overlap {
+		server.Exec(`
+			CREATE OR REPLACE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
+				FOR i IN 1..1000 LOOP
+					EXIT WHEN (SELECT last_value FROM sales_id_seq) > 1;
+					PERFORM pg_sleep(0.01);
+				END LOOP;
+				RETURN NULL;
+			END $$`)
+	}
 	locks := mem.NewServer()
 	first, second, other := newMem(t, locks), newMem(t, locks), newMem(t, locks)
 	lock, err := other.Acquire(t.Context(), "mugs")
@@ -83,7 +93,7 @@ func TestTheLastMugIsSoldOnceOnlyIfTheLockEnclosesTheTransaction(t *testing.T) {
 		"committed after release":  {sellAndCommitLate, "2"},
 		"begun before the acquire": {sellFromOldSnapshot, "2"},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, c.sold, sellTwice(t, c.sell)) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, c.sold, sellTwice(t, c.sell, c.sold == "2")) })
 	}
 }
 

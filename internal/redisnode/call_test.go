@@ -34,6 +34,18 @@ func endedContext() context.Context {
 	return ctx
 }
 
+// cancelAtScript matches a script call and cancels before the proxy goes on. If another goroutine cancelled, the call
+// could be repeated and succeed before that.
+func cancelAtScript(cancel context.CancelFunc) testserver.Match {
+	return func(request []string) bool {
+		matches := testserver.Named("EVALSHA")(request)
+		if matches {
+			cancel()
+		}
+		return matches
+	}
+}
+
 func TestClientsThatCannotWorkAreRefused(t *testing.T) {
 	for _, client := range []Client{nil, (*redis.Client)(nil), (*redis.ClusterClient)(nil)} {
 		_, err := New(client)
@@ -50,16 +62,22 @@ func TestClientsThatCannotWorkAreRefused(t *testing.T) {
 func TestTheTextOfAScriptIsSentOnlyOnce(t *testing.T) {
 	s := testserver.StartRedis(t)
 	n := open(t, dial(t, s.Addr()))
+	repeated := 0 // calls whose reply was so slow that they may have been sent twice
 	for round := range 2 {
 		for i := range 5 {
-			words, err := n.Run(long(t), echo.Call([]string{"k"}, fmt.Sprint(i))).Words(1)
+			r := n.Run(long(t), echo.Call([]string{"k"}, fmt.Sprint(i)))
+			if r.Repeated {
+				repeated++
+			}
+			words, err := r.Words(1)
 			require.NoError(t, err)
 			require.Equal(t, []string{fmt.Sprint(i)}, words)
 		}
 		require.Equal(t, round+1, s.Calls("EVAL"))
 		s.Do("SCRIPT", "FLUSH")
 	}
-	require.Equal(t, 10, s.Calls("EVALSHA"))
+	require.GreaterOrEqual(t, s.Calls("EVALSHA"), 10)
+	require.LessOrEqual(t, s.Calls("EVALSHA"), 10+repeated)
 	calls := make([]Call, 2*maxBatch)
 	for i := range calls {
 		calls[i] = echo.Call([]string{"k"}, fmt.Sprint(i))
@@ -181,9 +199,8 @@ func TestACallWithAShortTimeoutMayHaveBeenSent(t *testing.T) {
 		eventually(t, func() bool {
 			return !n.batcherFor("").busy() && n.direct.client.PoolStats().IdleConns > 0
 		}, "the next call can run in this goroutine")
-		trap := p.Hold(testserver.Named("EVALSHA"))
 		ctx, cancel := context.WithCancel(context.Background())
-		go func() { trap.Wait(); cancel() }()
+		trap := p.Hold(cancelAtScript(cancel))
 		start := time.Now()
 		r := n.Run(ctx, echo.Call([]string{"k"}, "x"))
 		require.ErrorIs(t, r.Err, context.Canceled)
@@ -233,9 +250,8 @@ func TestHungConnectionsDelayNoOtherCalls(t *testing.T) {
 	require.NoError(t, n.Run(long(t), echo.Call([]string{"k"}, "x")).Err)
 	var traps []*testserver.Trap
 	for range maxSenders {
-		trap := p.Hold(testserver.Named("EVALSHA"))
 		ctx, cancel := context.WithCancel(context.Background())
-		go func() { trap.Wait(); cancel() }()
+		trap := p.Hold(cancelAtScript(cancel))
 		require.ErrorIs(t, n.Run(ctx, echo.Call([]string{"k"}, "x")).Err, context.Canceled)
 		traps = append(traps, trap)
 	}

@@ -70,6 +70,22 @@ func ended(t *testing.T, c net.Conn) {
 	require.True(t, errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET), "%v", err)
 }
 
+// swallowed waits until the proxy has dropped something of so many connections.
+func swallowed(t *testing.T, p *Proxy, conns int) {
+	t.Helper()
+	require.True(t, poll(20*time.Second, func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		n := 0
+		for c := range p.conns {
+			if c.lossy {
+				n++
+			}
+		}
+		return n == conns
+	}))
+}
+
 func TestProxyKeepsTheOrderUnderJitterAndFreezes(t *testing.T) {
 	p := NewProxy(t, echoServer(t))
 	p.Delay(Both, 0, 3*time.Millisecond)
@@ -133,6 +149,7 @@ func TestProxyDropSwallowsUntilHeal(t *testing.T) {
 			late := dial(t, p.Addr()) // a black hole accepts, and is silent
 			write(t, late, "lost")
 			silent(t, late)
+			swallowed(t, p, 2)
 
 			p.Heal()
 			ended(t, c)
