@@ -45,9 +45,8 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 	}
 	v := values{key: sqlkit.KeyOf(r.Key), name: r.Key}
 	err := c.lockRow(ctx, v, " NOWAIT")
-	// Somebody who only looks at the row locks it for a moment, see freeRow.
-	if !wait && errors.Is(err, fencelock.ErrHeld) && sleep(ctx, 5*time.Millisecond) {
-		err = c.lockRow(ctx, v, " NOWAIT")
+	if !wait && errors.Is(err, fencelock.ErrHeld) {
+		err = c.lockRowAfterReaders(ctx, v)
 	}
 	if !errors.Is(err, fencelock.ErrHeld) {
 		return err
@@ -70,6 +69,27 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 		return err
 	}
 	return c.setLockWait(ctx, time.Second)
+}
+
+// lockRowAfterReaders is for a caller who does not want to wait for a holder, and has found the row locked. Somebody who only
+// reads the row also locks it for a moment, see freeRow. We try again for about a second while there are only such readers.
+func (c *conn) lockRowAfterReaders(ctx context.Context, v values) error {
+	for pause := time.Millisecond; pause < time.Second; pause *= 2 {
+		var key string
+		switch err := c.row(ctx, c.text(unlockedSQL, values{keys: []sqlkit.Key{v.key}}), &key); {
+		case errors.Is(err, sql.ErrNoRows): // it is not a reader
+			return &fencelock.HeldError{}
+		case err != nil:
+			return err
+		}
+		if !sleep(ctx, pause) {
+			return ctx.Err()
+		}
+		if err := c.lockRow(ctx, v, " NOWAIT"); !errors.Is(err, fencelock.ErrHeld) {
+			return err
+		}
+	}
+	return &fencelock.HeldError{}
 }
 
 func (c *conn) setLockWait(ctx context.Context, d time.Duration) error {

@@ -97,7 +97,8 @@ func TestLookingAtARowDisturbsNobody(t *testing.T) {
 	free, err := d.free(t.Context(), keys) // while another one looks
 	require.NoError(t, err)
 	require.Zero(t, free)
-	require.NoError(t, tx.Rollback())
+	time.AfterFunc(50*time.Millisecond, func() { _ = tx.Rollback() }) // a look can take this long on a busy server
+	cycle()
 
 	ctx, stop := context.WithCancel(t.Context())
 	var lookers sync.WaitGroup
