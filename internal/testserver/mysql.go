@@ -135,6 +135,7 @@ func newMySQL(program, dir string, args []string) (*MySQL, error) {
 			Path: program, Dir: dir, As: as, Ready: func(pid int) error { return s.ready(pidFile, pid) },
 			Args: slices.Concat([]string{
 				"--no-defaults", "--datadir=" + data, "--pid-file=" + pidFile, "--socket=" + filepath.Join(dir, "socket"),
+				"--tmpdir=" + dir, // a server that starts deletes the temporary tables there, even those of other servers
 				"--bind-address=127.0.0.1", "--port=" + strconv.Itoa(port), "--skip-name-resolve", "--max-connections=300",
 				mysqlLog, "--innodb-buffer-pool-size=32M", "--innodb-flush-log-at-trx-commit=2", "--innodb-use-native-aio=0",
 			}, more, args),
@@ -153,7 +154,8 @@ func initMariaDB(as *account, program, dir string) error {
 		install = bin
 	}
 	return as.run(dir, "", install, "--no-defaults", "--datadir="+filepath.Join(dir, "data"), "--skip-test-db",
-		"--auth-root-authentication-method=normal", "--skip-name-resolve", "--extra-file="+extra, mysqlLog, "--innodb-use-native-aio=0")
+		"--auth-root-authentication-method=normal", "--skip-name-resolve", "--extra-file="+extra, mysqlLog, "--innodb-use-native-aio=0",
+		"--tmpdir="+dir)
 }
 
 func initMySQL(as *account, program, dir string) error {
@@ -162,7 +164,7 @@ func initMySQL(as *account, program, dir string) error {
 		return err
 	}
 	return as.run(dir, "", program, "--no-defaults", "--initialize-insecure", "--datadir="+filepath.Join(dir, "data"),
-		"--init-file="+extra, mysqlLog, "--innodb-use-native-aio=0")
+		"--init-file="+extra, mysqlLog, "--innodb-use-native-aio=0", "--tmpdir="+dir)
 }
 
 // isMySQL reports whether a program is MySQL's server, not MariaDB's.
