@@ -54,6 +54,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 						t.Errorf("waiter %d got the lock when it was the turn of waiter %d", got, want)
 					}
 				}
+				synctest.Wait() // the last waiter has to release the lock before the clean-up closes its Locker
 			})
 		})
 	}
