@@ -99,42 +99,59 @@ func TestCancelledStatementIsRepeated(t *testing.T) {
 
 // Each statement waits only for a short time, but the next one keeps the place in the queue.
 func TestLongWaitsAreFair(t *testing.T) {
-	t.Cleanup(pg.SetSlice(200 * time.Millisecond))
 	eachStyle(t, func(t *testing.T, style string) {
-		db := database(t)
-		const processes, rounds = 24, 5
-		ctx, cancel := context.WithCancel(long(t))
-		defer cancel()
-		var all sync.WaitGroup
-		var mu sync.Mutex
-		locks, total := make([]int, processes), 0
-		first := locker(t, style, connect(t, db.URL()))
-		start := acquire(t, first, "a")
-		for i := range processes {
-			l := locker(t, style, connect(t, db.URL()), fencelock.Passes(0))
-			all.Go(func() {
-				for {
-					lock, err := l.Acquire(ctx, "a")
-					if err != nil {
-						return // the others have finished
-					}
-					mu.Lock()
-					locks[i]++
-					if total++; total == processes*rounds {
-						cancel()
-					}
-					mu.Unlock()
-					<-time.After(15 * time.Millisecond) // all of them are longer than a statement waits
-					if err := lock.Release(context.WithoutCancel(ctx)); err != nil {
-						t.Error(err)
-					}
-				}
+		// The four sessions at the head of the queue keep their order only if all of them get the lock within one slice. If the
+		// machine is too slow for that, the test goes on with a longer slice, which is still shorter than the real one.
+		const shortest, longest = 200 * time.Millisecond, 800 * time.Millisecond
+		for slice, again := shortest, true; again; slice *= 2 {
+			again = false
+			t.Run(slice.String(), func(t *testing.T) {
+				locks, perLock := takeTurns(t, style, slice)
+				t.Log(locks, perLock)
+				fair, tooSlow := slices.Max(locks) <= 2*slices.Min(locks), 8*perLock > slice
+				again = !fair && tooSlow && slice < longest
+				require.True(t, fair || again, "locks of each process: %v", locks)
 			})
 		}
-		waiting(t, first, "a", processes)
-		release(t, start)
-		all.Wait()
-		t.Log(locks)
-		require.LessOrEqual(t, slices.Max(locks), 2*slices.Min(locks), "locks of each process: %v", locks)
 	})
+}
+
+// takeTurns lets many processes compete for one lock. It returns how often each got it, and the mean time from one grant to the next.
+func takeTurns(t *testing.T, style string, slice time.Duration) (locks []int, perLock time.Duration) {
+	t.Cleanup(pg.SetSlice(slice))
+	db := database(t)
+	const processes, rounds = 24, 5
+	ctx, cancel := context.WithCancel(long(t))
+	defer cancel()
+	var all sync.WaitGroup
+	var mu sync.Mutex
+	locks, total := make([]int, processes), 0
+	first := locker(t, style, connect(t, db.URL()))
+	start := acquire(t, first, "a")
+	for i := range processes {
+		l := locker(t, style, connect(t, db.URL()), fencelock.Passes(0))
+		all.Go(func() {
+			for {
+				lock, err := l.Acquire(ctx, "a")
+				if err != nil {
+					return // the others have finished
+				}
+				mu.Lock()
+				locks[i]++
+				if total++; total == processes*rounds {
+					cancel()
+				}
+				mu.Unlock()
+				<-time.After(slice / 13) // all of them are longer than a statement waits
+				if err := lock.Release(context.WithoutCancel(ctx)); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	waiting(t, first, "a", processes)
+	began := time.Now()
+	release(t, start)
+	all.Wait()
+	return locks, time.Since(began) / time.Duration(total)
 }
