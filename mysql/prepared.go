@@ -39,7 +39,7 @@ func (d *leases) run(ctx context.Context, statement string, v values) (result ui
 // goroutine is preparing it. The caller must call give even then.
 //
 // If two goroutines prepared the same text, one would have to close its copy. We avoid that, because Stmt.Close waits for
-// whoever uses the connection by then, and no context ends that wait.
+// the goroutine that uses the connection by then, and no context ends that wait.
 func (s *stmts) take(ctx context.Context, db *sql.DB, text string) *sql.Stmt {
 	s.mu.Lock()
 	s.users++

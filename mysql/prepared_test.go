@@ -13,7 +13,7 @@ import (
 	"github.com/fencelock/fencelock/mysql"
 )
 
-// To close a prepared statement, database/sql waits for whoever uses its connection now, and no context ends that wait. So
+// To close a prepared statement, database/sql waits for the present user of its connection, and no context ends that wait. So
 // Acquire must not close one, even if several goroutines need the same statement for the first time.
 func TestAcquireClosesNoPreparedStatement(t *testing.T) {
 	server := testserver.StartMySQL(t)
