@@ -19,8 +19,9 @@ const (
 	failed                 // neither; some waiters may have got an error, and if others are left, try again at once
 )
 
-// maxExpiredGrants is how many grants may expire or be lost before they arrive, with no good one in between. Then all waiters
-// get an error. Without this limit, Acquire would never return if the TTL is too short for the server.
+// maxExpiredGrants is how many grants may expire or be lost before they arrive, with no good one in between. Then the waiters
+// get an error, except for those that ask for a longer TTL. Without this limit, Acquire would never return if the TTL is too
+// short for the server.
 const maxExpiredGrants = 5
 
 var errGrantExpired = errors.New("the lock expired before the server's reply arrived; the TTL may be too short for this server")
@@ -154,8 +155,9 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 	case expired:
 		e.expiredGrants++
 		err := wrap("acquire", e.name, errorOfLostAttempt(err))
-		if e.expiredGrants >= maxExpiredGrants {
-			e.failEarlierLocked(err, now)
+		if e.expiredGrants == maxExpiredGrants {
+			e.expiredGrants = 0
+			e.failLocked(err, func(other *waiter) bool { return other.settings.TTL <= r.TTL })
 		} else if w.try {
 			e.finishLocked(w, nil, err)
 		}
@@ -172,7 +174,7 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 		forCaller := wrap("acquire", e.name, unmark(err))
 		if !concernsOneRequest(err) && !hasMark(err, temporary) {
 			// The others would only wait for the same error, one time-out after the other.
-			e.failEarlierLocked(forCaller, began)
+			e.failLocked(forCaller, func(other *waiter) bool { return !other.start.After(began) })
 		} else if w.place != nil {
 			e.finishLocked(w, nil, forCaller)
 		}

@@ -88,12 +88,12 @@ func (e *entry) finishLocked(w *waiter, k *lock, err error) {
 	}
 }
 
-// failEarlierLocked gives err to those whose calls began before a given moment.
-func (e *entry) failEarlierLocked(err error, before time.Time) {
+// failLocked gives err to every waiter that it concerns.
+func (e *entry) failLocked(err error, concerns func(*waiter) bool) {
 	for place := e.waiters.Front(); place != nil; {
 		w := place.Value.(*waiter)
 		place = place.Next()
-		if !w.start.After(before) {
+		if concerns(w) {
 			e.finishLocked(w, nil, err)
 		}
 	}

@@ -191,6 +191,24 @@ func TestExpiredGrantsAreCountedAcrossRefusals(t *testing.T) {
 	})
 }
 
+func TestATTLThatIsTooShortDoesNotFailWaitersWithALongerOne(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.delay(0, ttl)
+		var waiters []<-chan result
+		for _, d := range []time.Duration{ttl, ttl / 2, 10 * ttl} {
+			waiters = append(waiters, acquireAsync(t.Context(), l, "a", fencelock.TTL(d)))
+			synctest.Wait()
+		}
+		require.ErrorIs(t, (<-waiters[0]).err, errGrantExpired)
+		require.ErrorIs(t, (<-waiters[1]).err, errGrantExpired)
+		r := <-waiters[2]
+		require.NoError(t, r.err)
+		require.Equal(t, maxExpiredGrants+1, s.count("try"), "the shortest TTL fails without an attempt")
+		s.delay(0, 0)
+		free(t, r.k)
+	})
+}
+
 func TestALateGrantOfATryAcquireLeavesOthersWaiting(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		s.delay(0, ttl)
