@@ -123,6 +123,9 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 		l.driver.Renew(ctx, []Request{r}, gs, errs)
 		g, err = gs[0], errs[0]
 	}
+	if err == nil && sessionEnded(g) {
+		err = &fencelock.LostError{Reason: fencelock.SessionGone}
+	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

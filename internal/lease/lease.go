@@ -36,6 +36,9 @@ func safetyMargin(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Mil
 // deadline returns when a grant or a renewal expires.
 func deadline(g Grant) time.Time { return g.Since.Add(g.TTL - safetyMargin(g.TTL)) }
 
+// sessionEnded reports whether the driver has noticed that the session of a grant is over.
+func sessionEnded(g Grant) bool { return g.Life != nil && g.Life.Err() != nil }
+
 // startLeaseLocked gives the first waiter the lock that the server has granted.
 func (l *Locker) startLeaseLocked(e *entry, r Request, g Grant, now time.Time) {
 	g.HolderMissing = g.HolderMissing && r.Holder != ""

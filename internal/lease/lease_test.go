@@ -133,6 +133,52 @@ func TestABackendTellsAllItsHolders(t *testing.T) {
 	})
 }
 
+// The engine hears of the end of a session in another goroutine, which may run late.
+func TestTheEndOfASessionCountsEvenIfItsCallbackIsLate(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		for _, seesLoss := range []func(k fencelock.Lock) bool{
+			func(k fencelock.Lock) bool { return k.Err() != nil },
+			func(k fencelock.Lock) bool { return k.Valid() == 0 },
+			func(k fencelock.Lock) bool { return k.Release(t.Context()) != nil },
+		} {
+			life, endSession := context.WithCancel(t.Context())
+			s.life = life
+			k := acquire(t, l, "a")
+			k.(*lock).lease.unwatch()
+			endSession()
+			require.True(t, seesLoss(k))
+			var lost *fencelock.LostError
+			require.ErrorAs(t, k.Err(), &lost)
+			require.Equal(t, fencelock.SessionGone, lost.Reason)
+			synctest.Wait()
+		}
+	})
+}
+
+func TestAGrantWhoseSessionHasEndedIsNotReturned(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		life, endSession := context.WithCancel(t.Context())
+		endSession()
+		s.life = life
+		_, err := l.TryAcquire(t.Context(), "a")
+		require.ErrorContains(t, err, string(fencelock.SessionGone))
+		require.NotErrorIs(t, err, fencelock.ErrLost, "the caller never had the lock")
+		synctest.Wait()
+		require.Empty(t, s.holder("a"))
+
+		s.delay(0, ttl/10)
+		waiter := acquireAsync(t.Context(), l, "a")
+		synctest.Wait() // the first grant is on its way
+		s.mu.Lock()
+		s.life = t.Context()
+		s.mu.Unlock()
+		r := <-waiter
+		require.NoError(t, r.err)
+		require.NoError(t, r.k.Err(), "Acquire has tried again, with the new session")
+		free(t, r.k)
+	})
+}
+
 func TestATTLThatIsTheSessionsIsForNewOnly(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		l.defaults.Fix(option.TTL)

@@ -61,7 +61,7 @@ func (l *Locker) newLockLocked(s *lease, w *waiter) {
 // deliverLocked is the last step of a successful Acquire, in the caller's goroutine. It reports false if the lease was
 // lost before the goroutine woke up.
 func (l *Locker) deliverLocked(k *lock, now time.Time) bool {
-	k.expireLocked(now)
+	k.checkLossLocked(now)
 	if k.state != lockHeld {
 		return false
 	}
@@ -70,11 +70,15 @@ func (l *Locker) deliverLocked(k *lock, now time.Time) bool {
 	return true
 }
 
-// expireLocked notices that the deadline has passed although the timer has not fired yet. This happens in a process that
-// was stopped: when it resumes, its callers may run before its timers.
-func (k *lock) expireLocked(now time.Time) {
-	if k.state == lockHeld && !now.Before(k.lease.deadline) {
+// checkLossLocked ends the lease if its deadline has passed or its session has ended. A timer and a callback do the same, but
+// they may run late. For example, when a paused process resumes, its callers may run before its timers.
+func (k *lock) checkLossLocked(now time.Time) {
+	switch {
+	case k.state != lockHeld:
+	case !now.Before(k.lease.deadline):
 		k.locker.loseLocked(k.lease, fencelock.LostError{Reason: fencelock.Expired})
+	case sessionEnded(k.lease.grant):
+		k.locker.loseLocked(k.lease, fencelock.LostError{Reason: fencelock.SessionGone})
 	}
 }
 
@@ -103,7 +107,7 @@ func (k *lock) Err() error {
 	k.locker.mu.Lock()
 	defer k.locker.mu.Unlock()
 	now := time.Now()
-	k.expireLocked(now)
+	k.checkLossLocked(now)
 	switch k.state {
 	case lockHeld:
 		if k.locker.validLocked(k.lease, now) == 0 {
@@ -122,7 +126,7 @@ func (k *lock) Valid() time.Duration {
 	k.locker.mu.Lock()
 	defer k.locker.mu.Unlock()
 	now := time.Now()
-	k.expireLocked(now)
+	k.checkLossLocked(now)
 	if k.state != lockHeld {
 		return 0
 	}
@@ -139,7 +143,7 @@ func (k *lock) Release(ctx context.Context) error {
 	l, s := k.locker, k.lease
 	l.mu.Lock()
 	now := time.Now()
-	k.expireLocked(now)
+	k.checkLossLocked(now)
 	switch k.state {
 	case lockLost, lockReleased:
 		defer l.mu.Unlock()
