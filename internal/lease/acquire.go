@@ -15,7 +15,7 @@ type outcome int
 
 const (
 	granted outcome = iota // the first waiter has the lock
-	refused                // another process has the lock, or the error is temporary
+	refused                // the server has another lease for the name, or the error is temporary
 	failed                 // neither; some waiters may have got an error, and if others are left, try again at once
 )
 

@@ -42,19 +42,30 @@
 //
 // # What happens when a lock is lost while others are waiting
 //
-// The holder is notified: Lost is closed, and the context that WithLock gave to its function ends. The next holder does not
-// wait until the old one has stopped; the fencing token protects the data from its late writes. The waiters do not get the
-// holder's error. Two goroutines start at the same time:
+// Every loss goes through Locker.loseLocked, which does three things:
 //
-//   - If the server may still have the old lease (the reasons Expired, Closed and SessionGone), one of them removes it.
-//   - The other makes a new attempt for the first waiter. Until the lock is free, the attempt waits in the server's queue or is
-//     repeated. At first, our own old lease may be in its way.
+//  1. It notifies the holder: Lost is closed, and the context that WithLock gave to its function ends. The next holder does
+//     not wait until the old one has stopped. The fencing token protects the data from its late writes.
+//  2. If the server may still have the old lease (the reasons Expired, Closed and SessionGone), it starts a goroutine that
+//     removes the lease.
+//  3. It starts a goroutine that makes attempts for the waiters. Until the lock is free, an attempt waits in the server's
+//     queue or is repeated. This does not wait for step 2, so at first our own old lease may be in the way.
 //
-// If the new attempt fails, all who called Acquire before it began get its error, and later callers get another attempt. The
-// exceptions are errors that the driver marks as Temporary or Unfit, ErrRegressed, and grants that were lost on their way; see
-// Locker.attempt. A waiter whose lock is lost before it wakes up waits again, behind the others.
+// The waiters never get the holder's error. But the outage that caused the loss may also make the new attempt fail. If the
+// lock is lost because the Locker was closed, there is no new attempt, and the waiters get ErrClosed.
 //
-// If the lock is lost because the Locker was closed, the waiters get ErrClosed.
+// A waiter may lose its lock before its goroutine has woken up. Then it waits again, behind the others.
+//
+// # Who gets the result of an attempt
+//
+// An attempt uses the options of the first waiter. That waiter may give up before the answer arrives, so Locker.attempt
+// decides only then whom the answer concerns:
+//
+//   - A grant goes to the waiter that is first now. If its TTL or token does not suit that waiter, it is undone.
+//   - After a refusal or a Temporary error, everybody goes on waiting. Only TryAcquire returns.
+//   - An Unfit error or ErrRegressed goes only to the waiter whose options were used.
+//   - If the lease is already over when the answer arrives, the attempt is repeated, up to a limit (maxExpiredGrants).
+//   - Any other error goes to all who called Acquire before the attempt began. Later callers get another attempt.
 //
 // # Rules
 //
@@ -68,8 +79,9 @@
 //  3. If an entry has a lease, the lock of that lease is in the state held. A waiter in an entry has neither a lock nor
 //     an error yet.
 //  4. The renewal timer fires no later than the earliest deadline.
-//  5. While an entry is acquiring or releasing, one goroutine talks to the server about it, apart from clean-ups in the
-//     background. While it is leased, none does, because renewals go out in batches for all entries together.
+//  5. While an entry is acquiring or releasing, one goroutine talks to the server about it. While it is leased, none does,
+//     because renewals go out in batches for all entries together. A clean-up or a renewal of an earlier lease may still be
+//     under way, but its answer does not change the entry.
 //  6. Once the release of a lease has been sent, the lease issues no more tokens, whatever happens to the release.
 //  7. An attempt that did not get the lock is undone. The only exception is a definite error (see IsDefinite) that came
 //     before the context of the attempt ended.

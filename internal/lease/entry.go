@@ -99,8 +99,8 @@ func (e *entry) failLocked(err error, concerns func(*waiter) bool) {
 	}
 }
 
-// refusedLocked notes that the server has refused the lock because another process has it, for at most the time left
-// unless it renews it (0 if unknown).
+// refusedLocked notes that the server has refused the lock because it has another lease for the name. That lease expires
+// after the time left (0 if unknown), unless it is renewed.
 func (e *entry) refusedLocked(left time.Duration) {
 	e.heldElsewhere, e.heldUntil = true, time.Now().Add(left)
 }

@@ -88,7 +88,8 @@ func (l *Locker) canPassLocked(s *lease, w *waiter, now time.Time) bool {
 		!l.suspended(s.grant, now)
 }
 
-// loseLocked ends a lease that was not released, and notifies the holder. It does nothing if the lease has ended already.
+// loseLocked ends a lease that was not released. It notifies the holder, removes what the server may still have, and starts
+// a new attempt if others are waiting. It does nothing if the lease has ended already.
 func (l *Locker) loseLocked(s *lease, why fencelock.LostError) {
 	e := s.entry
 	if e.lease != s {
