@@ -1,10 +1,10 @@
-# The root module and those nested in it, each with a go.mod of its own.
+# The root module and the nested modules.
 MODULES := . $(patsubst ./%/go.mod,%,$(shell find . -mindepth 2 -name go.mod -not -path './.cache/*' -not -path './internal/testserver/*' | sort))
 
-# A server that the tests build: no code of ours is in it.
+# This module only builds the etcd server for the tests.
 SERVERS := internal/testserver/etcd
 
-# It must know the Go in use: raise it together with Go.
+# staticcheck must support our version of Go, so update both together.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # $(call each,COMMAND[,MODULES]) runs COMMAND for every module m, all of them even if one fails.
@@ -55,7 +55,7 @@ test-other-servers: export GORACE = atexit_sleep_ms=100
 test-other-servers: servers
 	@scripts/test-other-servers -short
 
-# The long rounds, without -short, twenty times.
+# Looks for rare faults: runs the tests twenty times, without -short and with more repetitions.
 .PHONY: soak
 soak: export FENCELOCK_TEST_REQUIRE = 1
 soak: export FENCELOCK_TEST_SOAK = 1
@@ -66,8 +66,8 @@ soak: servers
 bench: servers
 	$(call each,go -C $$m test -run '^$$' -bench . -benchmem -p 1 ./...)
 
-# Workers, servers and links are stopped, killed, cut and robbed, and what everybody
-# saw is checked: make torture SEED=1 BACKEND=redis DURATION=90s
+# Pauses and kills workers and servers, cuts connections and deletes locks. Then it checks what
+# the workers have recorded: make torture SEED=1 BACKEND=redis DURATION=90s
 SEED := 1
 BACKEND := redis
 DURATION := 90s
@@ -75,11 +75,11 @@ DURATION := 90s
 torture: servers
 	go -C internal/torture test -v -count=1 -timeout 0 -run TestTorture . -seed $(SEED) -backend $(BACKEND) -duration $(DURATION)
 
-# The same with one guard switched off at a time: each must be seen.
+# Removes one safety check at a time from a copy of the code. A test must fail each time.
 torture-mustfail: servers
 	go -C internal/torture test -v -count=1 -timeout 0 -run TestSabotage .
 
-# What reads names and answers of servers, with anything: make fuzz FUZZTIME=1m
+# Fuzzes the code that parses lock names and replies of servers: make fuzz FUZZTIME=1m
 FUZZTIME := 10s
 .PHONY: fuzz
 fuzz:
@@ -106,7 +106,7 @@ tidy:
 vet:
 	$(call each,go -C $$m vet -race ./...)
 
-# -race, as with the tests: a new machine compiles everything once.
+# staticcheck uses -race, as the tests do, so that both share the build cache.
 staticcheck:
 	@GOBIN=$(CURDIR)/.cache/bin go install $(STATICCHECK)
 	$(call each,(cd $$m && GOFLAGS=-race $(CURDIR)/.cache/bin/staticcheck ./...))

@@ -44,8 +44,8 @@
 // deadline: somebody deletes the lock's record, or the server ends the session. The holder is
 // notified of these within a second, or, if the backend cannot report them, at the next renewal,
 // after a third of the TTL. A process that was stopped is notified when it resumes. After the whole
-// machine was suspended, [Lock.Err] and [Lock.Valid] notice it at once, and the others at the next
-// renewal.
+// machine was suspended, [Lock.Err] and [Lock.Valid] notice it at once. [Lock.Lost] and the ctx of
+// WithLock report a loss at the next renewal.
 //
 // Nothing stays behind for longer than the TTL. If Acquire fails, times out or is cancelled, it leaves no key, row, node,
 // lease, waiter, goroutine or pooled connection. If the server cannot be reached, fencelock keeps
@@ -63,8 +63,8 @@
 //
 // A Locker that is not used costs nothing. When it neither holds a lock nor waits for one, it gives
 // up its subscription, lease, session and connections for locks within one TTL. The next Acquire
-// opens them again. So nothing leaks if you forget Close. Only a release in the background needs it:
-// call Close before the process exits.
+// opens them again. So nothing leaks if you forget Close. But if a release may still be running in
+// the background, call Close before the process exits.
 //
 // # Backends
 //

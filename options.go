@@ -82,10 +82,10 @@ func MinHold(d time.Duration) Option {
 // to itself. Shared is for calls only.
 //
 // All who share a lock have the same [Token]. It is greater than the tokens of all earlier holders,
-// and lower than those of all later ones. So a [Fence] works as for exclusive locks. It does not
-// put the writes of those who share a lock in order. With [MinToken], a shared token that is equal
-// to its t is good enough. If the present one is lower, a new one begins, and a fence then refuses
-// those who have the old one.
+// and lower than those of all later ones. So a [Fence] works as for exclusive locks, but it does
+// not order the writes of holders that share a lock. With [MinToken](t), a shared token may be equal
+// to t. If the present shared token is lower than t, the server issues a new one. A fence then
+// refuses the holders of the old one.
 //
 // If somebody is waiting for the exclusive lock, new shared locks have to wait until after that, so
 // that it is not delayed forever. The goroutines of a process do not pass shared locks on to each

@@ -111,7 +111,7 @@ var exceptions = map[string]struct {
 	"go -C bench run . -only solo,par,hot,spread -rounds 2 -d 500ms": {flags: "-rounds 1 -d 100ms"},
 
 	"go -C examples run ./prices":                {runBy: "examples/prices/main_test.go, because the program never ends"},
-	"go get github.com/fencelock/fencelock/otel": {runBy: "scripts/test-release, with a module proxy of its own"},
+	"go get github.com/fencelock/fencelock/otel": {runBy: "scripts/test-release, with its own module proxy"},
 	"make lint":               {runBy: ".ci/run"},
 	"make test":               {runBy: ".ci/run"},
 	"make test-other-servers": {runBy: ".ci/run"},

@@ -22,8 +22,8 @@ type Status struct {
 	// lock, Token is the last token that was granted. It is zero if the backend does not know.
 	Token Token
 	// Since is when the present grant was made, to about a millisecond, by the clock that issued
-	// its token. It is zero if nobody holds the lock or the backend does not know. If the token was
-	// raised by [MinToken], Since is too late.
+	// its token. It is zero if nobody holds the lock or the backend does not know. If [MinToken] has
+	// raised the token, Since is later than the real time of the grant.
 	Since time.Time
 	// For is how long the holder can keep the lock without renewing it. If several share the lock,
 	// it is the time until the last of them loses it. It is zero if the backend does not know.

@@ -55,7 +55,7 @@ func WithLock(ctx context.Context, l Locker, name string,
 func withLock(ctx context.Context, l Locker, name string, fn func(ctx context.Context, lock Lock) error, opts []Option) (err error) {
 	outer, _ := ctx.Value(sectionKey{}).(*section)
 	s := &section{outer: outer, locker: l, name: name}
-	if wrapper, ok := l.(interface{ Unwrap() Locker }); ok { // that of package elect
+	if wrapper, ok := l.(interface{ Unwrap() Locker }); ok { // package elect wraps the Locker
 		s.locker = wrapper.Unwrap()
 	}
 	if outer.holds(s.locker, name) {

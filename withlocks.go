@@ -44,7 +44,7 @@ func WithLocks(ctx context.Context, l Locker, names []string,
 
 	tokens := make([]Token, len(names))
 	var called, finished bool // fn has been called, and has returned nil
-	var loss error            // of a lock that was lost although fn has finished
+	var loss error            // the error of a lost lock, if fn has returned nil
 	var missing error         // why fn was not called, if there were locks to release
 
 	caller := ctx
@@ -72,7 +72,7 @@ func WithLocks(ctx context.Context, l Locker, names []string,
 				unused.CancelMinHold()
 			}
 			if finished && err != nil {
-				// To the lock around this one, an error would mean that the work has failed.
+				// Return nil, because the outer withLock would take an error to mean that fn has failed.
 				loss, err = err, nil
 			}
 			return err

@@ -59,7 +59,7 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	if *rounds < 1 || *lasts < 100*time.Millisecond || flags.NArg() > 0 {
-		return fmt.Errorf("-rounds must be at least 1, -d at least 100ms, and there are no arguments: %q", flags.Args())
+		return fmt.Errorf("-rounds must be at least 1, -d at least 100ms, and no arguments are allowed (got %q)", flags.Args())
 	}
 	chosen, err := choose(*only)
 	if err != nil {

@@ -72,7 +72,7 @@ func (a advisoryLock) Lock(ctx context.Context, name string) (func(context.Conte
 		var unlocked bool
 		err := c.QueryRow(ctx, "SELECT pg_advisory_unlock(hashtextextended($1, 0))", name).Scan(&unlocked)
 		if err == nil && !unlocked {
-			err = errors.New("was not locked")
+			err = errors.New("the session did not hold the lock that it tried to release")
 		}
 		return err
 	}, nil

@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -113,7 +113,7 @@ func (f floorLock) Lock(ctx context.Context, name string) (func(context.Context)
 	if f.set != nil {
 		err = f.set.Run(ctx, f, []string{name, name + "/token"}, owner).Err()
 	} else if ok, failed := f.SetNX(ctx, name, owner, 30*time.Second).Result(); failed != nil || !ok {
-		err = fmt.Errorf("taken: %w", failed)
+		err = cmp.Or(failed, errors.New("somebody else holds the lock"))
 	}
 	if err != nil {
 		return nil, err

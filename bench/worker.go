@@ -126,7 +126,7 @@ func open(who string, addrs []string) (locker, error) {
 			return c.open(addrs)
 		}
 	}
-	return nil, fmt.Errorf("nobody is called %q", who)
+	return nil, fmt.Errorf("there is no contender with the name %q", who)
 }
 
 // warmUp has all goroutines lock something: what comes first, such as connections and
@@ -235,7 +235,7 @@ func employ(ctx context.Context, o order) (*process, error) {
 		return nil, err
 	}
 	if line, err := p.out.ReadString('\n'); line != "ready\n" {
-		return nil, errors.Join(fmt.Errorf("%s does not begin: %q, %w", o.Who, line, err), p.cmd.Wait())
+		return nil, errors.Join(fmt.Errorf(`the worker for %s printed %q instead of "ready"`, o.Who, line), err, p.cmd.Wait())
 	}
 	return p, nil
 }

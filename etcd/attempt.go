@@ -112,7 +112,7 @@ func (d *driver) forgetLocked(a *attempt) {
 		delete(d.attempts, a.request.Attempt)
 	}
 	if s.retired && len(s.attempts) == 0 {
-		s.end(leaseEnded(errors.New("nobody uses it any more")))
+		s.end(leaseEnded(errors.New("no lock or waiter uses the lease any more")))
 	}
 }
 

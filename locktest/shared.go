@@ -32,7 +32,7 @@ func (t *tester) checkTokens(first, second fencelock.Lock, same bool) {
 	t.Helper()
 	switch {
 	case same && second.Token() != first.Token():
-		t.Errorf("two that share the lock have the tokens %d and %d, want the same one", first.Token(), second.Token())
+		t.Errorf("two holders of a shared lock have the tokens %d and %d, want the same one", first.Token(), second.Token())
 	case !same && second.Token() <= first.Token():
 		t.Errorf("the token %d follows %d, want a higher one", second.Token(), first.Token())
 	}
@@ -47,7 +47,7 @@ func sharedLocksExcludeExclusiveOnes(t *tester) {
 	t.checkTokens(a, b, true)
 	t.checkTokens(a, c, true)
 	if s := t.status(other, name); !s.Held || s.Shared != 3 || s.Token != a.Token() || s.Waiters > 0 {
-		t.Errorf("Status of a lock that three share, with the token %d: %+v", a.Token(), s)
+		t.Errorf("Status of a shared lock with three holders, with the token %d: %+v", a.Token(), s)
 	}
 	for i, lock := range []fencelock.Lock{a, b, c} {
 		t.checkHeld(l, name)
@@ -75,7 +75,8 @@ func sharedLocksExcludeExclusiveOnes(t *tester) {
 	t.checkTokens(alone, next, false)
 	t.release(next)
 	last := t.share(l, name)
-	// A server that has lost its latest writes does not know who had the lock in between.
+	// Nobody shares the lock any more, so this token must be new. A server that has lost its
+	// latest writes cannot know whether somebody had the exclusive lock in between.
 	t.checkTokens(next, last, false)
 	t.release(last)
 }

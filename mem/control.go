@@ -7,8 +7,8 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// These hold a lock that belongs to no attempt. They differ from every attempt, because
-// attempts are hexadecimal numbers.
+// The owners of locks that belong to no attempt. They cannot collide with the id of an
+// attempt, which is a hexadecimal number.
 const (
 	thief  = "thief"  // has taken the lock with Steal
 	nobody = "nobody" // the lock is kept after its release, see fencelock.MinHold

@@ -97,7 +97,7 @@ func (rec *record) isFreeForLocked(r lease.Request) bool {
 	return len(rec.holders) == 0 || r.Shared && rec.shared
 }
 
-// leftLocked returns when the last holder loses the lock unless it is renewed.
+// leftLocked returns the time until the last holder's lock expires, unless it is renewed.
 func (rec *record) leftLocked(now time.Time) (left time.Duration) {
 	for _, h := range rec.holders {
 		left = max(left, h.expires.Sub(now))
@@ -188,7 +188,7 @@ func (s *Server) endAttemptLocked(r lease.Request, keep time.Duration, now time.
 	} else {
 		err = rec.lostErrorLocked()
 	}
-	s.updateLocked(rec, now) // also without a holder: those behind a waiter that gives up may share the lock now
+	s.updateLocked(rec, now) // even if the attempt was only waiting: those behind it may share the lock now
 	return err
 }
 
@@ -302,7 +302,7 @@ func nextTokens(highest fencelock.Token, clock time.Time, minimum fencelock.Toke
 		return 0, 0, fmt.Errorf("mem: MinToken %d is too high: the server accepts at most %d now, which is one day ahead; check where the number comes from", minimum, limit)
 	}
 	if highest == 0 {
-		// The server may have forgotten earlier grants, so it must not reach back.
+		// The server may have forgotten earlier grants, so it issues no token below the present time.
 		first = max(now, minimum+1, 1)
 		return first, first, nil
 	}

@@ -27,7 +27,7 @@ func (t tables) readCounter(ctx context.Context, r runner, v values) (s state, e
 }
 
 // errContended is returned if the row has changed between our statements each time.
-var errContended = errors.New("other processes changed the row of this name during every try; try again")
+var errContended = errors.New("each time we tried to update the row of this name, another process had changed it first; try again")
 
 // issueTokens issues up to n tokens of a name.
 func (t tables) issueTokens(ctx context.Context, r runner, v values) (g lease.Grant, err error) {

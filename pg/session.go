@@ -104,7 +104,8 @@ func (s *lockSession) Lock(ctx context.Context, r lease.Request, wait bool) (g l
 		}
 		// The server may have taken the lock before the error occurred, and an advisory lock survives a rollback.
 		if uncleared := s.unlockAll(ctx); uncleared != nil {
-			return fmt.Errorf("%v; the clean-up after this error failed, too: %w", err, uncleared) // not definite
+			// err is not wrapped, because the engine would take it as definite and skip Undo.
+			return fmt.Errorf("%v; the clean-up after this error failed, too: %w", err, uncleared)
 		}
 		s.mayHoldLock = false
 		if !lease.IsDefinite(err) {

@@ -15,7 +15,7 @@ import (
 // CanShare implements lease.Sharer.
 func (d *driver) CanShare() error {
 	if d.node.Cluster() {
-		return errors.New("redis: on a cluster, locks cannot be shared, because a process that has died while it was waiting would keep the others out")
+		return errors.New("redis: on a cluster, locks cannot be shared, because a waiter that has died would block all new shared locks")
 	}
 	return nil
 }

@@ -288,7 +288,7 @@ func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left 
 
 // CanShare implements lease.Sharer.
 func (d *driver) CanShare() error {
-	return errors.New("redlock: locks cannot be shared, because those who share one need the same token, and each node may have seen other tokens")
+	return errors.New("redlock: locks cannot be shared, because their holders would need the same token, but the counters of the nodes can differ")
 }
 
 // Undo implements lease.Driver. It does not know the attempt's block, but usually no token that this process has proposed

@@ -216,7 +216,7 @@ func (d *driver) Idle(ctx context.Context) error {
 	for _, a := range d.attempts {
 		if a.state != removing { // what is being removed goes with the session
 			d.mu.Unlock()
-			return errors.New("zk: the session is in use again")
+			return errors.New("zk: the session stays open, because another call has begun to use it")
 		}
 	}
 	s := d.session

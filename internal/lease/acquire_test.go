@@ -68,7 +68,7 @@ func TestTryAcquireMakesOneAttempt(t *testing.T) {
 	})
 }
 
-func TestTheEndOfAWaitTellsHeldFromUnreachable(t *testing.T) {
+func TestATimeoutDistinguishesAHeldLockFromAnUnreachableServer(t *testing.T) {
 	for _, queue := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newServer()
@@ -92,7 +92,7 @@ func TestTheEndOfAWaitTellsHeldFromUnreachable(t *testing.T) {
 			require.ErrorIs(t, r.err, context.DeadlineExceeded)
 			require.Equal(t, 3*ttl, time.Since(start))
 			free(t, k)
-			synctest.Wait() // the entry is forgotten, and with it that another process had the lock
+			synctest.Wait() // the Locker forgets the entry, so it no longer knows that another process had the lock
 
 			s.on("try", hang)
 			for range 2 {
@@ -163,7 +163,7 @@ func TestCleanUpIsRepeatedUntilItIsDone(t *testing.T) {
 		time.Sleep(ttl)
 		require.Equal(t, 4, s.count("undo"))
 
-		// It is bounded: by the TTL, and not less than a second.
+		// The clean-up gives up after the TTL, but it tries for at least a second.
 		s.on("undo", hang)
 		start := time.Now()
 		_, err = l.Acquire(t.Context(), "a")
@@ -348,7 +348,7 @@ func TestAnAttemptThatHasEndedIsFollowedByANewOne(t *testing.T) {
 	})
 }
 
-func TestErrorsKeepTheClients(t *testing.T) {
+func TestMarkedErrorsStillMatchTheClientsError(t *testing.T) {
 	require.True(t, IsDefinite(Definite(errBroken)))
 	require.False(t, concernsOneRequest(Definite(errBroken)))
 	require.True(t, concernsOneRequest(Unfit(errBroken)) && IsDefinite(Unfit(errBroken)))
@@ -359,7 +359,7 @@ func TestErrorsKeepTheClients(t *testing.T) {
 }
 
 // A caller that has waited for another goroutine knows that the lock was held, even if the server hangs when the wait ends.
-func TestWaitBehindALocalHolderIsHeld(t *testing.T) {
+func TestWaitingBehindALocalHolderReturnsErrHeld(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		k := acquire(t, l, "a")
 		waits := acquireAsync(t.Context(), l, "a", fencelock.Wait(time.Second))

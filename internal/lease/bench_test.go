@@ -9,7 +9,7 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// The server of the tests costs next to nothing: the engine's own cost shows.
+// The fake server takes almost no time, so these benchmarks measure the engine itself.
 
 func BenchmarkSolo(b *testing.B) {
 	l := benchLocker(b)

@@ -33,8 +33,8 @@ type server struct {
 	idled          int
 }
 
-// fault is called before an operation, with no lock held; an error is returned
-// in its place.
+// fault is a function that the server calls before an operation, without holding its mutex.
+// If it returns an error, the operation fails with that error.
 type fault func(ctx context.Context, r Request) error
 
 func (s *server) on(op string, f fault) {
@@ -287,7 +287,7 @@ func isLost(k fencelock.Lock) bool {
 	}
 }
 
-// result is what an Acquire in another goroutine brings.
+// result is what an Acquire in another goroutine returns.
 type result struct {
 	k   fencelock.Lock
 	err error

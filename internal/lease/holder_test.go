@@ -39,7 +39,7 @@ func (s naming) Renew(ctx context.Context, rs []Request, gs []Grant, errs []erro
 	}
 }
 
-func TestOnlyALockThatIsHeldFor100msIsNamed(t *testing.T) {
+func TestTheHolderIsStoredOnlyAfter100ms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := naming{newServer(), map[string]string{}}
 		const ttl = 30 * time.Second
@@ -48,7 +48,7 @@ func TestOnlyALockThatIsHeldFor100msIsNamed(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		short := acquire(t, l, "short")
 		time.Sleep(99 * time.Millisecond)
-		require.Equal(t, 1, s.count("renew"), "the renewal of one lock takes no others along")
+		require.Equal(t, 1, s.count("renew"), "only the lock that was held for 100 ms is renewed early")
 		free(t, short)
 		time.Sleep(ttl / 4)
 		require.Equal(t, 1, s.count("renew"))

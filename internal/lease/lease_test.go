@@ -31,7 +31,7 @@ func TestDeadlineCountsFromTheSending(t *testing.T) {
 	})
 }
 
-// The replies take so long that each renewal is worth less than the TTL.
+// The replies are slow, so less than the TTL is left when a renewal is confirmed.
 func TestRenewalCountsFromItsSending(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		k := acquire(t, l, "a")
@@ -61,7 +61,7 @@ func TestHeldForManyTTLsAfterTheCtxOfAcquireEnded(t *testing.T) {
 	})
 }
 
-// One renewal that hangs neither delays the others' nor its own loss.
+// If the renewal of one lock hangs, the others are still renewed, and the loss of that lock is reported on time.
 func TestAStuckRenewalDelaysNoOther(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		stuck, healthy := acquire(t, l, "stuck"), acquire(t, l, "healthy")
@@ -115,7 +115,7 @@ func TestALossThatTheServerReportsIsFinal(t *testing.T) {
 	})
 }
 
-func TestABackendTellsAllItsHolders(t *testing.T) {
+func TestAllHoldersAreNotifiedWhenTheSessionEnds(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		life, end := context.WithCancel(t.Context())
 		s.life = life
@@ -128,7 +128,7 @@ func TestABackendTellsAllItsHolders(t *testing.T) {
 			var lost *fencelock.LostError
 			require.ErrorAs(t, k.Err(), &lost)
 			require.Equal(t, fencelock.SessionGone, lost.Reason)
-			require.Empty(t, s.holder(k.Name()), "what the server has not noticed is removed")
+			require.Empty(t, s.holder(k.Name()), "the engine removes a lost lock that the server still has")
 		}
 	})
 }
@@ -179,7 +179,7 @@ func TestAGrantWhoseSessionHasEndedIsNotReturned(t *testing.T) {
 	})
 }
 
-func TestATTLThatIsTheSessionsIsForNewOnly(t *testing.T) {
+func TestAcquireRefusesATTLIfLocksShareASession(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		l.defaults.Fix(option.TTL)
 		_, err := l.Acquire(t.Context(), "a", fencelock.TTL(l.defaults.TTL))
@@ -188,7 +188,7 @@ func TestATTLThatIsTheSessionsIsForNewOnly(t *testing.T) {
 	})
 }
 
-// A process that was stopped runs its caller before its timers.
+// When a paused process resumes, the holder's goroutine may run before the timer of the deadline fires.
 func TestTheDeadlineHoldsEvenIfItsTimerIsLate(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		for _, ask := range []func(k fencelock.Lock) bool{
@@ -411,13 +411,13 @@ func TestAfterASuspensionTheServerIsAskedFirst(t *testing.T) {
 		var c clock
 		l.clockJump = c.since
 
-		// Before a lock is returned.
+		// The machine is suspended during Acquire. The server must confirm the lock before Acquire returns it.
 		s.delay(time.Millisecond, 0)
 		s.on("try", func(context.Context, Request) error { c.jump(time.Hour); s.on("try", nil); return nil })
 		k := acquire(t, l, "a")
 		require.Equal(t, 1, s.count("renew"))
 
-		// Before a lease is passed on: the next waiter gets one of its own.
+		// The machine is suspended before the release. The next waiter must get a new lease from the server.
 		next := acquireAsync(t.Context(), l, "a")
 		synctest.Wait()
 		c.jump(time.Hour)

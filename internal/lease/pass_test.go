@@ -11,7 +11,7 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// passing says whether the holder's release served the waiter without a trip.
+// passing reports whether releasing k passes the lock on to a waiter without a round trip.
 func passing(t *testing.T, s *server, l *Locker, k fencelock.Lock, opts ...fencelock.Option) bool {
 	t.Helper()
 	w := acquireAsync(t.Context(), l, k.Name(), opts...)
@@ -26,7 +26,7 @@ func passing(t *testing.T, s *server, l *Locker, k fencelock.Lock, opts ...fence
 	return s.count("try") == before
 }
 
-func TestALeaseIsPassedOnlyToWhomItCanServe(t *testing.T) {
+func TestALeaseIsPassedOnOnlyIfItMeetsTheWaitersOptions(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		require.True(t, passing(t, s, l, acquire(t, l, "a")))
 		require.False(t, passing(t, s, l, acquire(t, l, "a"), fencelock.Passes(0)))
@@ -62,7 +62,7 @@ func TestPassesAreBounded(t *testing.T) {
 			k = (<-w).k
 		}
 		free(t, k)
-		require.Equal(t, 2, s.count("try"), "six holds, three to a grant")
+		require.Equal(t, 2, s.count("try"), "six locks need two grants, because each grant serves three")
 	})
 }
 
@@ -97,13 +97,13 @@ func TestATurnEnds(t *testing.T) {
 }
 
 func TestATurnIsLongerWhereHandingOverIsSlow(t *testing.T) {
-	for _, c := range []struct{ trip, least, most time.Duration }{
+	for _, c := range []struct{ roundTrip, least, most time.Duration }{
 		{200 * time.Microsecond, 5 * time.Millisecond, 6 * time.Millisecond},
-		{time.Millisecond, 8 * time.Millisecond, 9 * time.Millisecond}, // four hand-overs, which take two trips each
+		{time.Millisecond, 8 * time.Millisecond, 9 * time.Millisecond}, // four hand-overs, which take two round trips each
 		{5 * time.Millisecond, 25 * time.Millisecond, 26 * time.Millisecond},
 	} {
 		bubble(t, func(t *testing.T, s *server, l *Locker) {
-			s.delay(c.trip/2, c.trip/2)
+			s.delay(c.roundTrip/2, c.roundTrip/2)
 			free(t, acquire(t, l, "a"))
 			k := acquire(t, l, "a")
 			start, tries := time.Now(), s.count("try")
@@ -113,7 +113,7 @@ func TestATurnIsLongerWhereHandingOverIsSlow(t *testing.T) {
 				free(t, k)
 				k = (<-w).k
 			}
-			lasted := time.Since(start) - 4*c.trip // a release, a rest as long as a hand-over, and an attempt
+			lasted := time.Since(start) - 4*c.roundTrip // without the release, the pause of two round trips, and the next attempt
 			require.GreaterOrEqual(t, lasted, c.least)
 			require.LessOrEqual(t, lasted, c.most)
 			free(t, k)

@@ -29,7 +29,7 @@ func TestPollsAreExponentialAndBounded(t *testing.T) {
 	})
 }
 
-func TestAPollIsNotLaterThanTheHoldersEnd(t *testing.T) {
+func TestAWaiterPollsWhenTheHoldersTTLExpires(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		s.held["a"] = record{"a silent holder", 1, time.Now().Add(ttl)}
 		start := time.Now()

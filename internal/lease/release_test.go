@@ -37,7 +37,7 @@ func TestALateReleaseLeavesTheNextHolderAlone(t *testing.T) {
 	})
 }
 
-// A process that is told to exit ends its contexts first, and may be gone as soon as Release has returned.
+// A process that shuts down cancels its contexts first, and may exit as soon as Release has returned.
 func TestReleaseWithAnEndedContextIsSentBeforeItReturns(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		ended, cancel := context.WithCancel(t.Context())
@@ -60,7 +60,7 @@ func TestReleaseWithAnEndedContextIsSentBeforeItReturns(t *testing.T) {
 
 func TestReleaseGoesOnInTheBackground(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
-		// Cut short by its ctx.
+		// The ctx of Release ends before the server answers.
 		k := acquire(t, l, "a")
 		s.on("release", hang)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -79,7 +79,7 @@ func TestReleaseGoesOnInTheBackground(t *testing.T) {
 		s.on("release", nil)
 		free(t, k)
 
-		// And for good.
+		// The server never recovers.
 		k = acquire(t, l, "a")
 		s.on("release", func(context.Context, Request) error { return errBroken })
 		require.ErrorIs(t, k.Release(t.Context()), errBroken)
@@ -253,7 +253,7 @@ func TestWithLock(t *testing.T) {
 	})
 }
 
-func TestAFinalErrorIsNotAskedForAgain(t *testing.T) {
+func TestARequestIsNotRepeatedAfterAFinalError(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		k := acquire(t, l, "a")
 		s.on("release", func(context.Context, Request) error { return Final(errBroken) })

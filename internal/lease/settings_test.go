@@ -124,7 +124,7 @@ func TestEveryObserverIsCalledInOrder(t *testing.T) {
 }
 
 // TryAcquire never waits. A Wait beside it is a mistake, unless it is New's default for Acquire.
-func TestTryAcquireRefusesAWaitOfItsOwn(t *testing.T) {
+func TestTryAcquireRefusesTheOptionWait(t *testing.T) {
 	s, err := Settings("redis", options(fencelock.Wait(time.Minute)))
 	require.NoError(t, err)
 	call, err := override(s, options(fencelock.TTL(time.Second)))

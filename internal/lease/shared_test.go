@@ -17,7 +17,8 @@ type sharing struct{ *server }
 
 func (sharing) CanShare() error { return nil }
 
-func own(r Request) Request {
+// withOwnKey gives each shared attempt its own key, so that the fake server grants them all.
+func withOwnKey(r Request) Request {
 	if r.Shared {
 		r.Key += " " + r.Attempt
 	}
@@ -25,22 +26,22 @@ func own(r Request) Request {
 }
 
 func (s sharing) Try(ctx context.Context, r Request) (Grant, error) {
-	g, err := s.server.Try(ctx, own(r))
+	g, err := s.server.Try(ctx, withOwnKey(r))
 	g.First, g.Last = 7, 7
 	return g, err
 }
 
 func (s sharing) Renew(ctx context.Context, rs []Request, gs []Grant, errs []error) {
 	for i, r := range rs {
-		rs[i] = own(r)
+		rs[i] = withOwnKey(r)
 	}
 	s.server.Renew(ctx, rs, gs, errs)
 }
 
 func (s sharing) Release(ctx context.Context, r Request, g Grant) error {
-	return s.server.Release(ctx, own(r), g)
+	return s.server.Release(ctx, withOwnKey(r), g)
 }
-func (s sharing) Undo(ctx context.Context, r Request) error { return s.server.Undo(ctx, own(r)) }
+func (s sharing) Undo(ctx context.Context, r Request) error { return s.server.Undo(ctx, withOwnKey(r)) }
 
 func TestSharedLocksLiveSideBySide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -189,7 +189,8 @@ func (d *Driver) Try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 // is an error after which the engine calls Undo.
 func (d *Driver) cancelAfter(ctx context.Context, a Attempt, err error) error {
 	if cancelErr := d.table.Cancel(ctx, a); cancelErr != nil {
-		return fmt.Errorf("%v; the clean-up after this error failed, too: %v", err, cancelErr) // without the marks of both
+		// The errors are not wrapped, because the engine would find their marks and skip Undo.
+		return fmt.Errorf("%v; the clean-up after this error failed, too: %v", err, cancelErr)
 	}
 	return err
 }

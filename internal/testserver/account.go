@@ -28,7 +28,7 @@ func unprivileged(names ...string) (*account, error) {
 		gid, err2 := strconv.Atoi(u.Gid)
 		return &account{uid, gid}, errors.Join(err1, err2)
 	}
-	return nil, fmt.Errorf("root may not run this server, and there is no user %s or nobody", strings.Join(names, " or "))
+	return nil, fmt.Errorf("this server cannot run as root, and the machine has no user called %s or nobody", strings.Join(names, " or "))
 }
 
 // attributes are those of a child process that runs as this user and dies with ours.

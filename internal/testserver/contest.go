@@ -154,7 +154,7 @@ func (c *contender) listen(granted *atomic.Int64) ([]tenure, error) {
 	defer c.mu.Unlock()
 	for _, h := range open {
 		if c.killed == 0 {
-			return nil, fmt.Errorf("the process ended and held %v", h)
+			return nil, fmt.Errorf("the process exited without releasing the lock %v", h)
 		}
 		h.end = max(h.start, c.killed)
 		done = append(done, h)

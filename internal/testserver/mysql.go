@@ -174,7 +174,7 @@ func isMySQL(program string) bool { return filepath.Base(program) == "mysqld" }
 func (s *MySQL) ready(pidFile string, pid int) error {
 	b, _ := os.ReadFile(pidFile)
 	if strings.TrimSpace(string(b)) != strconv.Itoa(pid) {
-		return fmt.Errorf("%s says %q", pidFile, b)
+		return fmt.Errorf("%s contains %q, not the id of our process", pidFile, b)
 	}
 	_, err := s.Try("SELECT 1")
 	return err

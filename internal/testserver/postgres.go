@@ -165,7 +165,7 @@ func initPostgres(as *account, program, dir string) error {
 func (s *Postgres) ready(data string, pid int) error {
 	lines := pidFile(data)
 	if len(lines) < 8 || lines[0] != strconv.Itoa(pid) || strings.TrimSpace(lines[7]) != "ready" {
-		return fmt.Errorf("postmaster.pid says %q", lines)
+		return fmt.Errorf("postmaster.pid does not show that our server is ready: %q", lines)
 	}
 	_, err := s.Try("SELECT 1")
 	return err

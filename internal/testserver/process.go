@@ -144,7 +144,7 @@ func (p *Process) awaitReady() error {
 			return nil
 		}
 		if p.exited(2 * time.Millisecond) {
-			err = errors.New("it ended")
+			err = errors.New("the process has exited")
 		} else if time.Now().Before(deadline) {
 			continue
 		}

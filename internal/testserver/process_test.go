@@ -76,7 +76,7 @@ func TestStartTellsWhyAServerIsNotReady(t *testing.T) {
 		Start(tb, Command{Path: "sh", Args: []string{"-c", "echo no disk >&2; exit 1"}, Dir: tempDir(tb),
 			Ready: func(int) error { return fmt.Errorf("not yet") }})
 	})
-	require.Contains(t, rec.fatal, "it ended")
+	require.Contains(t, rec.fatal, "the process has exited")
 	require.Contains(t, rec.fatal, "no disk")
 }
 

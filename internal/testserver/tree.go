@@ -19,7 +19,7 @@ func (p *Process) signal(s syscall.Signal) error {
 		return err
 	}
 	if s == syscall.SIGSTOP && !stopped(p.cmd.Process.Pid, "T") {
-		return errors.New("it does not stop")
+		return errors.New("the process did not stop after SIGSTOP")
 	}
 	if !p.command.Tree {
 		return nil
@@ -37,7 +37,7 @@ func (p *Process) signal(s syscall.Signal) error {
 	}
 	for _, pid := range pids {
 		if !stopped(pid, "TZ") {
-			return errors.New("a child of it does not stop")
+			return errors.New("a child process did not stop after SIGSTOP")
 		}
 	}
 	if p.guard != nil {

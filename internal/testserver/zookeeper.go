@@ -182,7 +182,7 @@ func (z *ZooKeeper) ready(dir string, modes ...string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("it is %q, want %q", mode, modes)
+	return fmt.Errorf("the mode of the server is %q, want one of %q", mode, modes)
 }
 
 func javaProgram(tb testing.TB, advice string) string {
