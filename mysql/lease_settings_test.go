@@ -9,6 +9,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/sqlkit"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/mysql"
 )
 
@@ -74,7 +75,7 @@ func TestWhoHasGivenUpNoLongerCounts(t *testing.T) {
 	l, waiter := open(t, mysql.NewLease, dial(t, s.DSN())), open(t, mysql.NewLease, dial(t, s.DSN()))
 	for range 5 {
 		lock := acquire(t, l, "n")
-		err := giveUp(t, waiter, "n", 300*time.Millisecond)
+		err := testlock.FailToAcquire(t, waiter, "n", 300*time.Millisecond)
 		require.ErrorIs(t, err, fencelock.ErrHeld)
 		eventually(t, func() bool {
 			status, err := l.Status(long(t), "n")
@@ -118,7 +119,7 @@ func TestHolderAndMinHold(t *testing.T) {
 		status, err := other.Status(long(t), "n")
 		require.NoError(t, err)
 		require.Equal(t, holder, status.Holder)
-		require.ErrorContains(t, giveUp(t, other, "n", 50*time.Millisecond), "web-3")
+		require.ErrorContains(t, testlock.FailToAcquire(t, other, "n", 50*time.Millisecond), "web-3")
 		release(t, lock)
 		require.NoError(t, l.Close(long(t)))
 

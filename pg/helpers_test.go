@@ -3,7 +3,6 @@ package pg_test
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -103,19 +102,6 @@ var (
 	cycle      = testlock.Cycle
 	eventually = testlock.Eventually
 )
-
-// giveUp waits for a lock that somebody else has, and returns the error. A busy server may not answer within the time. Only
-// then does it try again, with twice the time.
-func giveUp(t testing.TB, l fencelock.Locker, name string, wait time.Duration) error {
-	t.Helper()
-	for ctx := long(t); ; wait *= 2 {
-		_, err := l.Acquire(ctx, name, fencelock.Wait(wait))
-		unanswered := errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrHeld)
-		if !unanswered || ctx.Err() != nil {
-			return err
-		}
-	}
-}
 
 // open returns a Locker of leases that is closed with the test.
 func open(t testing.TB, pool *pgxpool.Pool, opts ...fencelock.Option) *pg.Locker {

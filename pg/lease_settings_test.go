@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
 )
@@ -181,7 +182,7 @@ func TestHolderAndMinHold(t *testing.T) {
 		status, err := other.Status(long(t), "n")
 		require.NoError(t, err)
 		require.Equal(t, holder, status.Holder)
-		require.ErrorContains(t, giveUp(t, other, "n", 50*time.Millisecond), "web-3")
+		require.ErrorContains(t, testlock.FailToAcquire(t, other, "n", 50*time.Millisecond), "web-3")
 		release(t, lock)
 		require.NoError(t, l.Close(long(t)))
 

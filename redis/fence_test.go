@@ -192,7 +192,7 @@ func TestAnAbandonedWriteDoesNotComeBack(t *testing.T) {
 		first, second := fmt.Sprint("first ", i), fmt.Sprint("second ", i)
 		before := s.Calls("EVALSHA")
 		ctx, cancel := context.WithCancel(context.Background())
-		trap := c.disturb(cancelAtScript(cancel))
+		trap := c.disturb(testserver.CancelAtScript(cancel))
 		err := f.Set(ctx, "n", 1, "data", first)
 		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, fencelock.ErrStale)
@@ -202,18 +202,6 @@ func TestAnAbandonedWriteDoesNotComeBack(t *testing.T) {
 		trap.Release()
 		eventually(t, func() bool { return s.Calls("EVALSHA") >= before+c.copies+1 }, "all have arrived")
 		require.Equal(t, second, s.Do("GET", "data"))
-	}
-}
-
-// cancelAtScript matches a script call and cancels before the proxy goes on. If another goroutine cancelled, the call
-// could be repeated and succeed before that.
-func cancelAtScript(cancel context.CancelFunc) testserver.Match {
-	return func(request []string) bool {
-		matches := testserver.Named("EVALSHA")(request)
-		if matches {
-			cancel()
-		}
-		return matches
 	}
 }
 

@@ -34,18 +34,6 @@ func endedContext() context.Context {
 	return ctx
 }
 
-// cancelAtScript matches a script call and cancels before the proxy goes on. If another goroutine cancelled, the call
-// could be repeated and succeed before that.
-func cancelAtScript(cancel context.CancelFunc) testserver.Match {
-	return func(request []string) bool {
-		matches := testserver.Named("EVALSHA")(request)
-		if matches {
-			cancel()
-		}
-		return matches
-	}
-}
-
 func TestClientsThatCannotWorkAreRefused(t *testing.T) {
 	for _, client := range []Client{nil, (*redis.Client)(nil), (*redis.ClusterClient)(nil)} {
 		_, err := New(client)
@@ -200,7 +188,7 @@ func TestACallWithAShortTimeoutMayHaveBeenSent(t *testing.T) {
 			return !n.batcherFor("").busy() && n.direct.client.PoolStats().IdleConns > 0
 		}, "the next call can run in this goroutine")
 		ctx, cancel := context.WithCancel(context.Background())
-		trap := p.Hold(cancelAtScript(cancel))
+		trap := p.Hold(testserver.CancelAtScript(cancel))
 		start := time.Now()
 		r := n.Run(ctx, echo.Call([]string{"k"}, "x"))
 		require.ErrorIs(t, r.Err, context.Canceled)
@@ -251,7 +239,7 @@ func TestHungConnectionsDelayNoOtherCalls(t *testing.T) {
 	var traps []*testserver.Trap
 	for range maxSenders {
 		ctx, cancel := context.WithCancel(context.Background())
-		trap := p.Hold(cancelAtScript(cancel))
+		trap := p.Hold(testserver.CancelAtScript(cancel))
 		require.ErrorIs(t, n.Run(ctx, echo.Call([]string{"k"}, "x")).Err, context.Canceled)
 		traps = append(traps, trap)
 	}

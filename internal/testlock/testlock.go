@@ -1,10 +1,10 @@
-// Package testlock is what the tests of all backends say again and again: take a
-// lock, give it up, wait for a state, each failing the test if it cannot, and
-// none for longer than a slow machine needs.
+// Package testlock has helpers for the tests of all backends. They acquire a lock, release it, or wait for a state, and
+// fail the test if they cannot. Their time limits are long enough for a slow machine.
 package testlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -58,6 +58,19 @@ func Try(t testing.TB, l fencelock.Locker, name string, opts ...fencelock.Option
 	lock, err := l.TryAcquire(Long(t), name, opts...)
 	require.NoError(t, err)
 	return lock
+}
+
+// FailToAcquire waits for a lock that somebody else holds, and returns the error of Acquire. If a busy server does not answer
+// within the time, it tries again with twice the time.
+func FailToAcquire(t testing.TB, l fencelock.Locker, name string, wait time.Duration) error {
+	t.Helper()
+	for ctx := Long(t); ; wait *= 2 {
+		_, err := l.Acquire(ctx, name, fencelock.Wait(wait))
+		unanswered := errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrHeld)
+		if !unanswered || ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 // Release releases lock.

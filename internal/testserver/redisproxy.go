@@ -29,6 +29,18 @@ func Named(names ...string) Match {
 	}
 }
 
+// CancelAtScript matches a script call, and calls cancel before the proxy goes on. If another goroutine cancelled, the
+// client could repeat the call and succeed before that.
+func CancelAtScript(cancel func()) Match {
+	return func(request []string) bool {
+		matches := Named("EVALSHA")(request)
+		if matches {
+			cancel()
+		}
+		return matches
+	}
+}
+
 // redisConn is what a RedisProxy knows of a connection, under its mutex.
 type redisConn struct {
 	waiting []*Trap // one for each request under way, nil if its reply may pass
