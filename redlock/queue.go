@@ -61,7 +61,8 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 			poll = min(poll, max(held.For, shortestPoll)) // then the lock expires unless its holder renews it
 		}
 		if !w.wait(ctx, d.quorum(), poll) {
-			d.listen(ctx) // perhaps a node was away when we subscribed
+			// Perhaps we have no subscription at some nodes. They would wake other waiters, and so split the vote.
+			d.listen(ctx)
 		}
 	}
 }
@@ -71,7 +72,8 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 func (d *driver) newPlace() []string { return []string{d.now().String()} }
 
 // wait returns when a majority of the nodes has woken the waiter, or a moment after the first one, because an attempt before
-// a majority has released the lock would be refused. It returns false if no node has woken it and it is time to poll.
+// a majority has released the lock would be refused. Without any message, it returns when it is time to poll.
+// The result is false if no majority has woken the waiter.
 func (w *waiter) wait(ctx context.Context, quorum int, poll time.Duration) bool {
 	timer := time.NewTimer(poll)
 	defer timer.Stop()
@@ -83,7 +85,7 @@ func (w *waiter) wait(ctx context.Context, quorum int, poll time.Duration) bool 
 				timer.Reset(wakeSpread)
 			}
 		case <-timer.C:
-			return woken > 0
+			return false
 		case <-ctx.Done():
 			return true
 		}

@@ -88,6 +88,34 @@ func TestWaitersAreWokenInOrder(t *testing.T) {
 	release(t, lock)
 }
 
+// A Locker may listen at only a majority of the nodes, for example because one subscription came too late. If one of these
+// nodes hangs, each hand-over is a split vote until the Locker has subscribed at the others.
+func TestAWaiterThatOnlyAMinorityWakesSubscribesAtTheOtherNodes(t *testing.T) {
+	e := start(t, 3)
+	holder, l := dial(t, e.addrs(), fencelock.TTL(time.Hour)), dial(t, e.addrs(), fencelock.TTL(time.Hour))
+	l.driver.poll = time.Hour // a poll would subscribe, too
+	x, y := acquire(t, holder, "x"), acquire(t, holder, "y")
+	gotY := waitInQueue(t, e, l, "y", 1) // without any waiter, the Locker would not keep a new subscription
+	gotX := waitInQueue(t, e, l, "x", 1)
+	subscribers := func() int { return len(e[0].Do("PUBSUB", "CHANNELS").([]any)) }
+	for _, n := range l.driver.nodes {
+		eventually(t, generous, "subscribed", func() bool { return n.subscribe(within(t, generous)) == nil })
+	}
+	l.driver.waiters.mu.Lock()
+	l.driver.nodes[0].unsubscribe()
+	l.driver.nodes[0].unsubscribe = nil
+	l.driver.waiters.mu.Unlock()
+	eventually(t, generous, "node 0 has no subscriber", func() bool { return subscribers() == 0 })
+
+	e[2].Pause()
+	defer e[2].Resume()
+	release(t, x)
+	release(t, receive(t, gotX))
+	eventually(t, generous, "the Locker subscribes at node 0 again", func() bool { return subscribers() == 1 })
+	release(t, y)
+	release(t, receive(t, gotY))
+}
+
 // viaProxies returns a Locker whose connections can be disturbed.
 func viaProxies(t *testing.T, e ensemble, opts ...fencelock.Option) (*Locker, links) {
 	var addrs []string
