@@ -1,6 +1,6 @@
 module github.com/fencelock/fencelock/gocronlock
 
-go 1.25.0
+go 1.26.0
 
 replace github.com/fencelock/fencelock => ..
 
@@ -24,5 +24,5 @@ require (
 	github.com/robfig/cron/v3 v3.0.1 // indirect
 	go.uber.org/goleak v1.3.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
-	golang.org/x/text v0.41.0 // indirect
+	golang.org/x/text v0.43.0 // indirect
 )
