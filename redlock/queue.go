@@ -61,7 +61,7 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 			poll = min(poll, max(held.For, shortestPoll)) // then the lock expires unless its holder renews it
 		}
 		if !w.wait(ctx, d.quorum(), poll) {
-			// Perhaps we have no subscription at some nodes. They would wake other waiters, and so split the vote.
+			// Perhaps a node has no subscription from us. That node would wake another waiter, and so split the vote.
 			d.listen(ctx)
 		}
 	}

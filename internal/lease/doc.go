@@ -58,13 +58,15 @@
 //
 // # Who gets the result of an attempt
 //
-// An attempt uses the options of the first waiter. That waiter may give up before the answer arrives, so Locker.attempt
-// decides only then whom the answer concerns:
+// An attempt uses the options of the first waiter. That waiter may give up in the meantime, so Locker.attempt looks at the
+// waiters again when the answer arrives:
 //
 //   - A grant goes to the waiter that is first now. If its TTL or token does not suit that waiter, it is undone.
-//   - After a refusal or a Temporary error, everybody goes on waiting. Only TryAcquire returns.
+//   - After a refusal or a Temporary error, everybody goes on waiting. Only a call that makes a single attempt,
+//     such as TryAcquire, returns.
 //   - An Unfit error or ErrRegressed goes only to the waiter whose options were used.
-//   - If the lease is already over when the answer arrives, the attempt is repeated, up to a limit (maxExpiredGrants).
+//   - If the lease has already expired or its session has ended, the attempt is repeated. After maxExpiredGrants of these,
+//     the waiters get an error, except for those that ask for a longer TTL.
 //   - Any other error goes to all who called Acquire before the attempt began. Later callers get another attempt.
 //
 // # Rules

@@ -179,6 +179,30 @@ func TestAGrantWhoseSessionHasEndedIsNotReturned(t *testing.T) {
 	})
 }
 
+// endsWhenAsked is the life of a session that ends just after the engine has first seen it alive.
+type endsWhenAsked struct {
+	context.Context
+	end context.CancelFunc
+}
+
+func (c endsWhenAsked) Err() error {
+	defer c.end()
+	return c.Context.Err()
+}
+
+func TestTheObserverHearsOfALockWhoseSessionEndsWhileAcquireReturns(t *testing.T) {
+	var events []fencelock.EventKind
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		life, endSession := context.WithCancel(t.Context())
+		s.life = endsWhenAsked{life, endSession}
+		k, err := l.Acquire(t.Context(), "a")
+		require.NoError(t, err)
+		<-k.Lost()
+		require.NoError(t, l.Close(t.Context()))
+		require.Equal(t, []fencelock.EventKind{fencelock.EventAcquire, fencelock.EventLose}, events)
+	}, fencelock.Observe(func(_ context.Context, e fencelock.Event) { events = append(events, e.Kind) }))
+}
+
 func TestAcquireRefusesATTLIfLocksShareASession(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		l.defaults.Fix(option.TTL)

@@ -58,16 +58,10 @@ func (l *Locker) newLockLocked(s *lease, w *waiter) {
 	s.entry.finishLocked(w, k, nil)
 }
 
-// deliverLocked is the last step of a successful Acquire, in the caller's goroutine. It reports false if the lease was
-// lost before the goroutine woke up.
-func (l *Locker) deliverLocked(k *lock, now time.Time) bool {
-	k.checkLossLocked(now)
-	if k.state != lockHeld {
-		return false
-	}
+// deliverLocked is the last step of a successful Acquire, in the caller's goroutine. From now on, the observer hears of the lock.
+func (l *Locker) deliverLocked(k *lock) {
 	k.delivered = true
 	l.reportLocked(k, fencelock.Event{Kind: fencelock.EventAcquire, Start: k.start, Passed: k.passed})
-	return true
 }
 
 // checkLossLocked ends the lease if its deadline has passed or its session has ended. A timer and a callback do the same, but

@@ -208,15 +208,21 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w.place == nil { // there is a result; if ctx has ended at the same moment, it is still good
-		if w.err == nil && !l.deliverLocked(w.lock, time.Now()) {
-			return errLostUnseen
-		}
+	if w.place != nil { // there is no result, so ctx has ended
+		err := waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()))
+		l.leaveLocked(e, w)
+		return err
+	}
+	// There is a result. It counts even if ctx has ended at the same moment.
+	if w.err != nil {
 		return w.err
 	}
-	err := waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()))
-	l.leaveLocked(e, w)
-	return err
+	w.lock.checkLossLocked(time.Now())
+	if w.lock.state != lockHeld {
+		return errLostUnseen
+	}
+	l.deliverLocked(w.lock)
+	return nil
 }
 
 // waitError is the error of a waiter whose context has ended. wasHeld says whether somebody is known to have had the lock
