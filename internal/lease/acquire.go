@@ -135,7 +135,7 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 	if next := e.firstLocked(); err == nil && !expired && next != nil && next.accepts(r.TTL, g.First) {
 		l.startLeaseLocked(e, r, g, now)
 		if next.done == nil { // next is w, whose goroutine this is
-			l.deliverLocked(next.lock)
+			l.reportAcquireLocked(next)
 		}
 		return granted
 	}

@@ -79,12 +79,22 @@ func (q *eventQueue) wait(ctx context.Context) error {
 	}
 }
 
+// reportAcquireLocked is the last step of a successful Acquire. The observer hears nothing of a lock before that, because a
+// lock that is lost earlier never reaches the caller.
+func (l *Locker) reportAcquireLocked(w *waiter) {
+	if l.events != nil {
+		k := w.lock
+		k.eventCtx = context.WithoutCancel(w.ctx)
+		l.reportLocked(k, fencelock.Event{Kind: fencelock.EventAcquire, Start: w.start, Passed: k.lease.passes > 0})
+	}
+}
+
 // reportLocked reports something that happened to k. The mutex is locked, so that events are queued in the order in which
 // things happened.
 func (l *Locker) reportLocked(k *lock, e fencelock.Event) {
-	if l.events != nil && k.delivered {
+	if k.eventCtx != nil {
 		e.Name, e.Token = k.name, k.token
-		l.events.add(k.ctx, e)
+		l.events.add(k.eventCtx, e)
 	}
 }
 

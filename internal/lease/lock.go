@@ -30,14 +30,9 @@ type lock struct {
 	keepUntil    time.Time // until then, the lock stays taken even if it is released
 	heldByEngine bool      // the caller has released the lock, and the engine holds it until the time set by MinHold is over
 
-	// Details of the call of Acquire, for events.
-	ctx    context.Context
-	start  time.Time
-	passed bool // the lease came from another goroutine of this process
-
 	// Protected by Locker.mu.
 	state        lockState
-	delivered    bool               // the caller has the lock, so the observer may hear of it
+	eventCtx     context.Context    // the values of the ctx of Acquire; nil until the observer has heard of the lock
 	err          error              // the result of Release, or the *fencelock.LostError if the lock is lost
 	lostCtx      context.Context    // ends when the lock is lost; made when somebody first asks for it
 	cancelLost   context.CancelFunc // of lostCtx
@@ -47,21 +42,12 @@ type lock struct {
 
 // newLockLocked makes w the holder of a lease.
 func (l *Locker) newLockLocked(s *lease, w *waiter) {
-	k := &lock{locker: l, lease: s, name: s.entry.name, token: s.token, start: w.start, passed: s.passes > 0}
-	if l.events != nil {
-		k.ctx = context.WithoutCancel(w.ctx)
-	}
+	k := &lock{locker: l, lease: s, name: s.entry.name, token: s.token}
 	if w.settings.MinHold > 0 {
 		k.keepUntil = time.Now().Add(w.settings.MinHold)
 	}
 	s.lock = k
 	s.entry.finishLocked(w, k, nil)
-}
-
-// deliverLocked is the last step of a successful Acquire, in the caller's goroutine. From now on, the observer hears of the lock.
-func (l *Locker) deliverLocked(k *lock) {
-	k.delivered = true
-	l.reportLocked(k, fencelock.Event{Kind: fencelock.EventAcquire, Start: k.start, Passed: k.passed})
 }
 
 // checkLossLocked ends the lease if its deadline has passed or its session has ended. A timer and a callback do the same, but

@@ -221,7 +221,7 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 	if w.lock.state != lockHeld {
 		return errLostUnseen
 	}
-	l.deliverLocked(w.lock)
+	l.reportAcquireLocked(w)
 	return nil
 }
 
