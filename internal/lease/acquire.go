@@ -52,10 +52,10 @@ func (l *Locker) acquireInline(ctx context.Context, e *entry, w *waiter) (decide
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w.place != nil && ctx.Err() != nil {
+	if w.listed && ctx.Err() != nil {
 		e.finishLocked(w, nil, waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now())))
 	}
-	decided = w.place == nil
+	decided = !w.listed
 	if !decided {
 		w.done = make(chan struct{})
 	}
@@ -178,7 +178,7 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 		if !concernsOneRequest(err) && !hasMark(err, temporary) {
 			// The others would only wait for the same error, one time-out after the other.
 			e.failLocked(forCaller, func(other *waiter) bool { return !other.start.After(began) })
-		} else if w.place != nil {
+		} else if w.listed {
 			e.finishLocked(w, nil, forCaller)
 		}
 	}

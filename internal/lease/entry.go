@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"container/list"
 	"context"
 	"time"
 
@@ -30,7 +29,7 @@ type entry struct {
 	entryID
 	key           string // the name on the server
 	state         entryState
-	waiters       list.List          // of *waiter, in the order in which they came
+	waiters       waitList
 	cancelAttempt context.CancelFunc // while acquiring
 	lease         *lease             // while leased
 
@@ -50,12 +49,13 @@ type waiter struct {
 	try      bool            // the call makes one attempt and does not wait
 	wasHeld  bool            // somebody is known to have had the lock, in an entry that may have been forgotten
 
-	// The result. It is set when place becomes nil.
+	// The result. It is set when the engine takes the waiter out of entry.waiters.
 	lock *lock
 	err  error
 
-	place *list.Element // in entry.waiters; nil when there is a result
-	done  chan struct{} // closed when there is a result; nil while the waiter makes the first attempt itself
+	done chan struct{} // closed when there is a result; nil while the waiter makes the first attempt itself
+
+	waitLinks
 }
 
 func (l *Locker) newEntryLocked(id entryID) *entry {
@@ -64,24 +64,12 @@ func (l *Locker) newEntryLocked(id entryID) *entry {
 	return e
 }
 
-func (e *entry) addLocked(w *waiter) { w.place = e.waiters.PushBack(w) }
-
-func (e *entry) removeLocked(w *waiter) {
-	e.waiters.Remove(w.place)
-	w.place = nil
-}
-
 // firstLocked returns the waiter that is served next, or nil.
-func (e *entry) firstLocked() *waiter {
-	if front := e.waiters.Front(); front != nil {
-		return front.Value.(*waiter)
-	}
-	return nil
-}
+func (e *entry) firstLocked() *waiter { return e.waiters.first }
 
 // finishLocked gives w its result.
 func (e *entry) finishLocked(w *waiter, k *lock, err error) {
-	e.removeLocked(w)
+	e.waiters.remove(w)
 	w.lock, w.err = k, err
 	if w.done != nil {
 		close(w.done)
@@ -90,12 +78,12 @@ func (e *entry) finishLocked(w *waiter, k *lock, err error) {
 
 // failLocked gives err to every waiter that it concerns.
 func (e *entry) failLocked(err error, concerns func(*waiter) bool) {
-	for place := e.waiters.Front(); place != nil; {
-		w := place.Value.(*waiter)
-		place = place.Next()
+	for w := e.firstLocked(); w != nil; {
+		next := w.next // finishLocked clears it
 		if concerns(w) {
 			e.finishLocked(w, nil, err)
 		}
+		w = next
 	}
 }
 
@@ -136,7 +124,7 @@ func (e *entry) heldErrorLocked(now time.Time) *fencelock.HeldError {
 // leaveLocked removes a waiter that has given up. If others are waiting, the attempt goes on for them, so the process
 // keeps its place in the server's queue.
 func (l *Locker) leaveLocked(e *entry, w *waiter) {
-	e.removeLocked(w)
+	e.waiters.remove(w)
 	if e.state == acquiring && e.firstLocked() == nil {
 		l.forgetLocked(e)
 	}

@@ -323,8 +323,8 @@ func checkRules(l *Locker) {
 		if e.state == acquiring && e.firstLocked() == nil {
 			broken(2, e)
 		}
-		for place := e.waiters.Front(); place != nil; place = place.Next() {
-			if w := place.Value.(*waiter); w.lock != nil || w.err != nil || w.place != place {
+		for w := e.firstLocked(); w != nil; w = w.next {
+			if w.lock != nil || w.err != nil || !w.listed {
 				broken(3, e)
 			}
 		}

@@ -129,5 +129,6 @@ func (l *Locker) suspended(g Grant, now time.Time) bool {
 
 // clockJump returns by how much the wall clock has advanced further than the monotonic clock.
 func clockJump(since, now time.Time) time.Duration {
-	return now.Round(0).Sub(since.Round(0)) - now.Sub(since) // Round(0) removes the monotonic reading
+	wall, monotonic := time.Duration(now.UnixNano()-since.UnixNano()), now.Sub(since)
+	return wall - monotonic
 }

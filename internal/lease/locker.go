@@ -180,12 +180,12 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 		return err
 	case e != nil:
 		w.done = make(chan struct{})
-		e.addLocked(w)
+		e.waiters.add(w)
 		l.mu.Unlock()
 	case l.queueFirst && !w.try:
 		e = l.newEntryLocked(id)
 		w.done = make(chan struct{})
-		e.addLocked(w)
+		e.waiters.add(w)
 		l.continueOrForgetLocked(e, false)
 		l.mu.Unlock()
 	default:
@@ -193,7 +193,7 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 		attempt, cancel := context.WithCancel(ctx)
 		defer cancel()
 		e.cancelAttempt = cancel
-		e.addLocked(w)
+		e.waiters.add(w)
 		l.tasks.Add(1)
 		l.mu.Unlock()
 		decided := l.acquireInline(attempt, e, w)
@@ -208,7 +208,7 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w.place != nil { // there is no result, so ctx has ended
+	if w.listed { // there is no result, so ctx has ended
 		err := waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()))
 		l.leaveLocked(e, w)
 		return err
