@@ -368,9 +368,10 @@ func TestStatusOutlivesAnIdleSession(t *testing.T) {
 	z := testserver.StartZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
 	l := open(t, []string{p.Addr()}, fencelock.TTL(4*time.Second))
-	release(t, acquire(t, l, "n"))
-	first := z.Sessions()
+	lock := acquire(t, l, "n")
+	first := z.Sessions() // after the release, the Locker may close its session before a busy server has listed it
 	require.Len(t, first, 1)
+	release(t, lock)
 	p.Drop(testserver.ToClient)
 	done := make(chan error, 1)
 	go func() {
