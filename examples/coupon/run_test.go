@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 // run here, unlike the story's tests, has the race detector look on.
@@ -31,12 +34,15 @@ func runHere(t *testing.T, args ...string) []row {
 // Servers that are running already are not ours to step; the keys' life is
 // shortened instead.
 func TestRunningServers(t *testing.T) {
-	running, err := embeddedServers(t.Context())
-	require.NoError(t, err)
-	defer func() { require.NoError(t, running.close()) }()
+	// The embedded Redis would run its scripts under the race detector here. On a busy machine, that is too slow.
+	var nodes []string
+	for range 3 {
+		nodes = append(nodes, testserver.StartRedis(t).Addr())
+	}
+	database := "sqlite:" + filepath.Join(t.TempDir(), "shop.db")
 	var rows []row
 	for _, d := range []string{"3s", "10s", "30s"} { // on a busy machine, the fault may strike nobody within a few seconds
-		rows = runHere(t, "-redis", strings.Join(running.redis, ","), "-db", running.database,
+		rows = runHere(t, "-redis", strings.Join(nodes, ","), "-db", database,
 			"-d", d, "-scenario", "clock-step", "-fence", "none,quorum", "-instances", "3", "-users", "12")
 		if !slices.ContainsFunc(rows, func(r row) bool { return strings.Contains(fmt.Sprint(r.check()), "proves nothing") }) {
 			break
@@ -47,7 +53,7 @@ func TestRunningServers(t *testing.T) {
 		require.Empty(t, r.check(), r.note())
 	}
 
-	db, err := openDatabase(running.database)
+	db, err := openDatabase(database)
 	require.NoError(t, err)
 	defer db.Close()
 	var tables int
