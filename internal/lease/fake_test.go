@@ -30,7 +30,6 @@ type server struct {
 	faults         map[string]fault
 	request, reply time.Duration // how long they are on their way
 	life           context.Context
-	idled          int
 }
 
 // fault is a function that the server calls before an operation, without holding its mutex.
@@ -193,7 +192,7 @@ func (s *server) Undo(ctx context.Context, r Request) error {
 func (s *server) Idle(context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.idled++
+	s.calls["idle"]++
 	return nil
 }
 

@@ -183,7 +183,7 @@ func TestCloseEndsEverything(t *testing.T) {
 		require.NotEmpty(t, s.holder("foreign"))
 		_, err := l.Acquire(t.Context(), "a")
 		require.ErrorIs(t, err, fencelock.ErrClosed)
-		require.Positive(t, s.idled)
+		require.Positive(t, s.count("idle"))
 		free(t, foreign)
 	})
 }
@@ -196,28 +196,24 @@ func TestACloseThatWasCutShortStopsTheDriverLater(t *testing.T) {
 		defer cancel()
 		require.ErrorIs(t, l.Close(ctx), context.DeadlineExceeded)
 		time.Sleep(time.Second)
-		s.mu.Lock()
-		idled := s.idled
-		s.mu.Unlock()
-		require.Equal(t, 1, idled)
+		require.Equal(t, 1, s.count("idle"))
 	})
 }
 
 func TestAnIdleLockerIsStoppedWithinATTL(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
-		idled := func() int { s.mu.Lock(); defer s.mu.Unlock(); return s.idled }
 		for round := range 3 {
 			k := acquire(t, l, "a")
 			time.Sleep(3 * ttl)
-			require.Equal(t, round, idled(), "not while something is held")
+			require.Equal(t, round, s.count("idle"), "not while something is held")
 			free(t, k)
 			for range 10 {
 				free(t, acquire(t, l, "a"))
 			}
 			time.Sleep(ttl)
-			require.Equal(t, round+1, idled())
+			require.Equal(t, round+1, s.count("idle"))
 			time.Sleep(5 * ttl)
-			require.Equal(t, round+1, idled())
+			require.Equal(t, round+1, s.count("idle"))
 		}
 	})
 }
