@@ -141,14 +141,15 @@ func TestSharedPackagesImportOnlyTheStandardLibrary(t *testing.T) {
 	packages := list(t)
 	expected := map[string][]string{
 		module:                        {"internal/option"},
+		module + "/internal/backoff":  {},
 		module + "/internal/option":   {},
-		module + "/internal/lease":    {".", "internal/option"},
-		module + "/internal/session":  {".", "internal/option", "internal/lease"},
-		module + "/internal/sqlkit":   {".", "internal/option", "internal/lease"},
-		module + "/internal/sqllease": {".", "internal/option", "internal/lease", "internal/sqlkit"},
+		module + "/internal/lease":    {".", "internal/backoff", "internal/option"},
+		module + "/internal/session":  {".", "internal/backoff", "internal/option", "internal/lease"},
+		module + "/internal/sqlkit":   {".", "internal/backoff", "internal/option", "internal/lease"},
+		module + "/internal/sqllease": {".", "internal/backoff", "internal/option", "internal/lease", "internal/sqlkit"},
 	}
 	for _, name := range notBackends {
-		expected[module+"/"+name] = []string{".", "internal/option"}
+		expected[module+"/"+name] = []string{".", "internal/backoff", "internal/option"}
 	}
 	for path, allowed := range expected {
 		own, modules := dependencies(t, packages, path)
@@ -170,7 +171,7 @@ func TestBackendsImportOnlyTheirOwnClient(t *testing.T) {
 				t.Errorf("%s imports another backend: %s", name, other)
 			}
 		}
-		if bad := without(own, ".", "internal/option", "internal/lease", "internal/redisnode", "internal/session", "internal/sqlkit", "internal/sqllease", "internal/zksession"); len(bad) > 0 {
+		if bad := without(own, ".", "internal/backoff", "internal/option", "internal/lease", "internal/redisnode", "internal/session", "internal/sqlkit", "internal/sqllease", "internal/zksession"); len(bad) > 0 {
 			t.Errorf("%s must not import the packages %q of this module", name, bad)
 		}
 		if bad := without(modules, append(client.brings, client.module)...); len(bad) > 0 {

@@ -39,8 +39,7 @@ type Locker interface {
 	// TryAcquire makes one attempt and does not wait for the lock. The error matches [ErrHeld] if
 	// somebody else holds it, or if another goroutine of this process is about to get it.
 	//
-	// TryAcquire refuses the option [Wait]. If Wait was given to New, it is only the default for
-	// Acquire.
+	// TryAcquire ignores the option [Wait], so it can be given the same options as Acquire.
 	TryAcquire(ctx context.Context, name string, opts ...Option) (Lock, error)
 }
 

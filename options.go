@@ -11,8 +11,8 @@ import (
 // TryAcquire or [WithLock]. For a call, its own options override those of New.
 //
 // Options are checked before anything is sent. An option that has no meaning where it is given is
-// refused. There are two exceptions: Backoff and Passes are ignored by backends that do not poll,
-// or do not pass locks on.
+// refused. There are three exceptions: TryAcquire ignores Wait, and Backoff and Passes are ignored
+// by backends that do not poll, or do not pass locks on.
 type Option func(*option.Set)
 
 // TTL sets how long the server keeps a lock whose holder no longer renews it, for example because

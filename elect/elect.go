@@ -27,12 +27,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/option"
 )
 
@@ -91,7 +91,8 @@ func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, token
 	// server has never worked for us, and not that it has failed after a long wait.
 	wait, first := fencelock.Wait(0), true
 	var minToken fencelock.Token
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
+	pauses := backoff.Backoff{Min: minPause, Max: maxPause, Jitter: backoff.Half}
+	for {
 		opts := append(slices.Clone(e.opts), wait)
 		if minToken > 0 {
 			opts = append(opts, fencelock.MinToken(minToken))
@@ -124,11 +125,9 @@ func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, token
 		wait, first = fencelock.Wait(maxWait), false
 
 		if time.Since(began) > maxPause {
-			pause = minPause
+			pauses.Reset()
 		}
-		select {
-		case <-time.After(pause/2 + rand.N(pause/2)): // random, so that processes do not ask all at once
-		case <-ctx.Done():
+		if pauses.Sleep(ctx) != nil {
 			return ctx.Err()
 		}
 	}
@@ -149,11 +148,8 @@ func (e *Election) check(lead func(context.Context, fencelock.Token) error) erro
 		}
 		o(&s)
 	}
-	switch {
-	case s.Given(option.Wait):
-		return errors.New("fencelock: elect: option Wait has no meaning here, because Run waits until its ctx ends")
-	case s.Shared:
-		return errors.New("fencelock: elect: with option Shared, there would be several leaders")
+	if err := s.Check(option.ForElection); err != nil {
+		return fmt.Errorf("fencelock: elect: %w", err)
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ func TestBadInputIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	for want, e := range map[string]*Election{
 		"the Locker is nil":               New(nil, "a"),
 		"the name of the lock is empty":   New(locker, ""),
-		"option Wait has no meaning":      New(locker, "a", fencelock.Wait(0)),
+		"Wait(0s) has no meaning":         New(locker, "a", fencelock.Wait(0)),
 		"several leaders":                 New(locker, "a", fencelock.Shared()),
 		"option 0 is nil":                 New(locker, "a", nil),
 		"option TTL(1ns) is too short":    New(locker, "a", fencelock.TTL(1)),

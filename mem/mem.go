@@ -23,6 +23,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // Locker is a [fencelock.Locker] that keeps its locks on a [Server]. The Server
@@ -41,7 +42,7 @@ func New(s *Server, opts ...fencelock.Option) (*Locker, error) {
 	if s == nil {
 		return nil, errors.New("mem: New: the Server is nil; create one with NewServer")
 	}
-	settings, err := lease.Settings("mem", append([]fencelock.Option{fencelock.Prefix("")}, opts...))
+	settings, err := lease.Options("mem.New", option.ForLocker, append([]fencelock.Option{fencelock.Prefix("")}, opts...))
 	if err != nil {
 		return nil, err
 	}

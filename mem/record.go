@@ -285,9 +285,6 @@ func (rec *record) tombstoneLocked(attempt string) *tombstone {
 	return &rec.tombstones[i]
 }
 
-// day is how far MinToken may be ahead, in microseconds.
-const day = fencelock.Token(24 * time.Hour / time.Microsecond)
-
 // nextTokens chooses the tokens of a grant: up to n consecutive numbers above both
 // highest and minimum.
 //
@@ -297,7 +294,7 @@ const day = fencelock.Token(24 * time.Hour / time.Microsecond)
 // since the last grant. So the tokens do not run ahead of the clock.
 func nextTokens(highest fencelock.Token, clock time.Time, minimum fencelock.Token, n int) (first, last fencelock.Token, err error) {
 	now, size := fencelock.Token(clock.UnixMicro()), fencelock.Token(max(n, 1))
-	if limit := max(highest, now) + day; minimum > limit {
+	if limit := max(highest, now) + lease.MaxAhead; minimum > limit {
 		// One caller with a wrong clock must not use up the tokens of everybody.
 		return 0, 0, fmt.Errorf("mem: MinToken %d is too high: the server accepts at most %d now, which is one day ahead; check where the number comes from", minimum, limit)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 )
 
 func TestStatus(t *testing.T) {
@@ -107,14 +108,14 @@ func TestNextTokens(t *testing.T) {
 		{"tokens ahead of the clock: a single token", now + 7, 0, 10, now + 8, now + 8},
 		{"MinToken just before now: a shorter block", 1, now - 3, 10, now - 2, now},
 		{"no block requested: a single token", 1, 0, 0, now, now},
-		{"MinToken a day ahead", now, now + day, 10, now + day + 1, now + day + 1},
+		{"MinToken a day ahead", now, now + lease.MaxAhead, 10, now + lease.MaxAhead + 1, now + lease.MaxAhead + 1},
 	} {
 		first, last, err := nextTokens(c.highest, time.UnixMicro(now), c.minimum, c.n)
 		if err != nil || first != c.first || last != c.last {
 			t.Errorf("%s: got the tokens %d to %d, and the error %v; want %d to %d", c.what, first, last, err, c.first, c.last)
 		}
 	}
-	if _, _, err := nextTokens(now, time.UnixMicro(now), now+day+1, 1); err == nil {
+	if _, _, err := nextTokens(now, time.UnixMicro(now), now+lease.MaxAhead+1, 1); err == nil {
 		t.Error("a MinToken of more than a day ahead was accepted")
 	}
 }

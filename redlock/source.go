@@ -21,9 +21,9 @@ func (d *driver) withOwnToken(ctx context.Context, r lease.Request, g lease.Gran
 		return g, ctx.Err()
 	case valid.Err() != nil:
 		return g, &fencelock.LostError{Reason: fencelock.Expired}
-	case lease.IsDefinite(err) || errors.Is(err, fencelock.ErrLost):
-		// The source may use locks itself. The engine must not take its error for an answer of our nodes, because it would
-		// not give this lock back.
+	case errors.Is(err, fencelock.ErrHeld) || errors.Is(err, fencelock.ErrLost):
+		// The source may use locks itself. Neither the engine nor the caller must take its error for
+		// an answer of our nodes.
 		return g, errors.New("redlock: the token source failed: " + err.Error())
 	case err != nil:
 		return g, fmt.Errorf("redlock: the token source failed: %w", err)

@@ -132,8 +132,8 @@ func (s *Semaphore) check(name string, opts []fencelock.Option) error {
 		}
 		o(&set)
 	}
-	if set.Shared {
-		return errors.New("fencelock: semaphore: with option Shared, the number of holders would not be limited")
+	if err := set.Check(option.ForSemaphore); err != nil {
+		return fmt.Errorf("fencelock: semaphore: %w", err)
 	}
 	return option.CheckName(name)
 }

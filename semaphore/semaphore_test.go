@@ -61,8 +61,6 @@ func TestBadInputIsRefusedBeforeAnythingIsSent(t *testing.T) {
 			require.ErrorContains(t, err, want)
 		}
 	}
-	_, err := New(locker, 1).TryAcquire(t.Context(), "a", fencelock.Wait(time.Second))
-	require.ErrorContains(t, err, "TryAcquire never waits")
 }
 
 func TestErrorsCarryTheNameOfTheCaller(t *testing.T) {

@@ -39,7 +39,7 @@ func TestBadInputIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	for want, opt := range map[string]fencelock.Option{
 		"MinToken": fencelock.MinToken(1), "Observe(nil)": fencelock.Observe(nil), "TTL(0s)": fencelock.TTL(0),
 	} {
-		_, err := Settings("x", []fencelock.Option{opt})
+		_, err := Options("x.New", option.ForLocker, []fencelock.Option{opt})
 		require.ErrorContains(t, err, want)
 	}
 }
@@ -515,5 +515,19 @@ func TestAcquireWaitsUntilATemporaryErrorIsOver(t *testing.T) {
 		r := <-waits
 		require.NoError(t, r.err)
 		free(t, r.k)
+	})
+}
+
+// A program may give one list of options to both Acquire and TryAcquire.
+func TestTryAcquireAcceptsWaitAndDoesNotWait(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		_, err := l.TryAcquire(t.Context(), "a", fencelock.Wait(time.Hour))
+		require.NoError(t, err)
+		start := time.Now()
+		for _, other := range []*Locker{l, newLocker(t, s)} {
+			_, err = other.TryAcquire(t.Context(), "a", fencelock.Wait(time.Hour))
+			require.ErrorIs(t, err, fencelock.ErrHeld)
+		}
+		require.Zero(t, time.Since(start))
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // The fake server takes almost no time, so these benchmarks measure the engine itself.
@@ -64,7 +65,7 @@ func BenchmarkHot(b *testing.B) {
 }
 
 func benchLocker(b *testing.B) *Locker {
-	set, err := Settings("bench", []fencelock.Option{fencelock.Prefix("")})
+	set, err := Options("bench.New", option.ForLocker, []fencelock.Option{fencelock.Prefix("")})
 	if err != nil {
 		b.Fatal(err)
 	}

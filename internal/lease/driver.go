@@ -2,7 +2,6 @@ package lease
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -62,7 +61,7 @@ type Driver interface {
 	//   - ErrLost: the server does not know this attempt any more, so it can no longer succeed. Acquire makes a new one, and
 	//     returns an error if that happens five times without a grant. TryAcquire returns an error at once.
 	//   - Any other error may mean that the server has granted the lock. The engine then calls Undo, unless the error is
-	//     marked by Definite or Unfit.
+	//     marked by Definite or Unfit. It also calls Undo after an error that only wraps ErrHeld or a marked error.
 	Try(ctx context.Context, r Request) (Grant, error)
 
 	// Renew extends several leases. For each of them, it either sets gs[i].Since and gs[i].TTL, or errs[i]. A *LostError
@@ -151,60 +150,4 @@ type Idler interface {
 	// Idle stops what can be started again. The engine calls it when nobody has held or awaited a lock for a while, and
 	// when the Locker is closed. Somebody may acquire a lock at the same time. Idle must leave alone what is in use.
 	Idle(ctx context.Context) error
-}
-
-// Definite marks an error of Try or Queue that left nothing on the server, for example because no connection could be
-// made. The engine then does not call Undo, unless the context of the attempt has ended.
-func Definite(err error) error { return marked{err, definite} }
-
-// Unfit marks an error that left nothing on the server and concerns only this request, for example because its MinToken
-// cannot be reached. Others who wait for the same name do not get it.
-func Unfit(err error) error { return marked{err, unfit} }
-
-// Temporary marks an error of Try or Queue that will soon be over, for example because a cluster is moving the lock to
-// another node. Acquire goes on waiting, as if somebody else had the lock. TryAcquire returns the error.
-func Temporary(err error) error { return marked{err, temporary} }
-
-// Final marks an error of Release or Undo that the server would only repeat, for example because a permission is missing.
-// The engine then does not repeat the call.
-func Final(err error) error { return marked{err, final} }
-
-// marked is an error with the driver's advice to the engine.
-type marked struct {
-	error
-	mark mark
-}
-
-type mark int
-
-const (
-	definite mark = iota
-	unfit
-	temporary
-	final
-)
-
-func (m marked) Unwrap() error { return m.error }
-
-// unmark removes the mark, so that callers see the client's own error.
-func unmark(err error) error {
-	if m, ok := err.(marked); ok {
-		return m.error
-	}
-	return err
-}
-
-func hasMark(err error, wanted mark) bool {
-	var m marked
-	return errors.As(err, &m) && m.mark == wanted
-}
-
-// IsDefinite reports whether err left nothing of its attempt on the server. That is so for a refusal, and for errors
-// marked by Definite or Unfit.
-func IsDefinite(err error) bool {
-	return errors.Is(err, fencelock.ErrHeld) || hasMark(err, definite) || hasMark(err, unfit)
-}
-
-func concernsOneRequest(err error) bool {
-	return errors.Is(err, fencelock.ErrRegressed) || hasMark(err, unfit)
 }

@@ -13,6 +13,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -91,8 +93,7 @@ func travel(ctx context.Context, d time.Duration) error {
 	if d == 0 {
 		return nil
 	}
-	sleep(ctx, d, nil)
-	return ctx.Err()
+	return backoff.Sleep(ctx, d)
 }
 
 func (s *server) Try(ctx context.Context, r Request) (Grant, error) {
@@ -256,7 +257,7 @@ func bubble(t *testing.T, f func(t *testing.T, s *server, l *Locker), opts ...fe
 
 func newLocker(t *testing.T, d Driver, opts ...fencelock.Option) *Locker {
 	t.Helper()
-	set, err := Settings("test", append([]fencelock.Option{fencelock.TTL(ttl), fencelock.Prefix("")}, opts...))
+	set, err := Options("test.New", option.ForLocker, append([]fencelock.Option{fencelock.TTL(ttl), fencelock.Prefix("")}, opts...))
 	require.NoError(t, err)
 	l := New(d, set)
 	l.mu.beforeUnlock = func() { checkRules(l) }

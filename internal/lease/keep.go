@@ -3,6 +3,8 @@ package lease
 import (
 	"context"
 	"time"
+
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 // The option MinHold keeps a lock taken after its holder has released it. If the driver is a Keeper, the server does that,
@@ -34,7 +36,7 @@ func (l *Locker) keepLeaseLocked(released *lock) {
 	k := &lock{locker: l, lease: s, name: released.name, token: released.token, heldByEngine: true}
 	s.lock = k
 	l.tasks.Go(func() {
-		sleep(k.lostContext(), time.Until(released.keepUntil), nil)
+		_ = backoff.Sleep(k.lostContext(), time.Until(released.keepUntil)) // a loss ends it early
 		_ = k.Release(context.Background())
 	})
 }

@@ -90,9 +90,6 @@ func (l *Locker) acquire(ctx context.Context, name string, opts []fencelock.Opti
 	if err == nil && len(opts) > 0 {
 		var own option.Set
 		own, err = override(l.defaults, opts)
-		if err == nil && try {
-			err = checkTry(own)
-		}
 		if err == nil && own.Shared {
 			err = l.checkShared()
 		}

@@ -2,18 +2,20 @@ package lease
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
+
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 // poller makes the pauses between the attempts for one entry. While the server refuses the lock, the pauses double, with
 // random lengths so that processes do not ask all at once. If the driver can wake waiters, a wake-up ends the pause.
 type poller struct {
-	l       *Locker
-	e       *entry
-	longest time.Duration // the upper limit of the next pause
-	wake    <-chan struct{}
-	cancel  context.CancelFunc // ends the subscription to wake-ups
+	l      *Locker
+	e      *entry
+	pauses backoff.Backoff
+	rarely bool // make the longest pauses until the next wake-up
+	wake   <-chan struct{}
+	cancel context.CancelFunc // ends the subscription to wake-ups
 }
 
 // pause waits until it is time for the next attempt, or until ctx ends.
@@ -26,7 +28,7 @@ func (p *poller) pause(ctx context.Context, refused bool) {
 		return
 	}
 	if yieldFor > 0 {
-		sleep(ctx, yieldFor, nil)
+		_ = backoff.Sleep(ctx, yieldFor)
 	}
 	if !refused {
 		return
@@ -34,22 +36,23 @@ func (p *poller) pause(ctx context.Context, refused bool) {
 	if p.l.waker != nil && p.wake == nil && p.subscribe(ctx) {
 		// Try again at once, because the lock may have been released just before we subscribed. From now on, polls are
 		// only needed in case a wake-up gets lost.
-		p.longest = w.settings.BackoffMax
+		p.rarely = true
 		return
 	}
-	if p.longest == 0 {
-		p.longest = w.settings.BackoffMin
+	p.pauses.Min, p.pauses.Max, p.pauses.Jitter = w.settings.BackoffMin, w.settings.BackoffMax, backoff.Full
+	if p.rarely {
+		p.pauses.Min = p.pauses.Max
 	}
-	d := rand.N(p.longest) + 1
-	p.longest = min(2*p.longest, w.settings.BackoffMax)
-	if heldFor > 0 {
-		d = min(d, heldFor+time.Millisecond) // then the lock expires unless its holder renews it
+	d := p.pauses.Next()
+	if 0 < heldFor && heldFor < d {
+		d = min(d-time.Millisecond, heldFor) + time.Millisecond // then the lock expires unless its holder renews it
 	}
-	switch woken, closed := sleep(ctx, d, p.wake); {
+	switch woken, closed := backoff.SleepOrWake(ctx, d, p.wake); {
 	case closed:
 		p.unsubscribe()
 	case woken:
-		p.longest = w.settings.BackoffMin
+		p.rarely = false
+		p.pauses.Reset()
 	}
 }
 
@@ -70,17 +73,4 @@ func (p *poller) unsubscribe() {
 		p.cancel()
 	}
 	p.wake, p.cancel = nil, nil
-}
-
-// sleep waits for d, or until ctx ends, or until wake receives something or is closed.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) (woken, closed bool) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	case _, ok := <-wake:
-		return ok, !ok
-	}
-	return false, false
 }

@@ -3,6 +3,8 @@ package lease
 import (
 	"context"
 	"time"
+
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 // undoLocked removes in the background what an attempt may have left on the server.
@@ -16,21 +18,21 @@ func (l *Locker) undoLocked(r Request) {
 // the server itself removes what is left by then. For a SessionSharer it does not, so retry goes on. It returns the last error
 // of f.
 func (l *Locker) retry(ttl time.Duration, f func(context.Context) error) error {
-	const shortest, longest = 5 * time.Millisecond, time.Second
+	pauses := backoff.Backoff{Min: 5 * time.Millisecond, Max: time.Second}
 	all := context.Background()
 	if _, endless := l.driver.(SessionSharer); !endless {
 		var cancel context.CancelFunc
 		all, cancel = context.WithTimeout(all, max(ttl, time.Second))
 		defer cancel()
 	}
-	for pause := shortest; ; pause = min(2*pause, longest) {
+	for {
 		ctx, cancel := context.WithTimeout(all, callTimeout(ttl))
 		err := f(ctx)
 		cancel()
 		if err == nil || hasMark(err, final) {
 			return err
 		}
-		if sleep(all, pause, nil); all.Err() != nil {
+		if pauses.Sleep(all) != nil {
 			return err
 		}
 	}

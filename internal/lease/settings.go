@@ -30,30 +30,13 @@ const (
 
 	maxHolder = 200 // bytes
 
-	// maxPasses is the default, too. A grant has at most 4096 tokens: one for the goroutine that
-	// gets the lock from the server, and one for each pass. MySQL, etcd and ZooKeeper have no room
-	// for more.
-	maxPasses = 4095
+	maxPasses = MaxTokens - 1 // the default, too
 )
 
-// Settings applies the options of backend.New to the defaults and checks them. own lists the
-// backend's own options.
-func Settings(backend string, opts []fencelock.Option, own ...option.Key) (option.Set, error) {
-	return settings(backend+".New", opts, own)
-}
-
-// PrefixOf is like Settings, for constructors of types that hold no locks, such as fences. Of the
-// common options, they accept only Prefix. constructor is the name for error messages, such as
-// "redis.NewFence".
-func PrefixOf(constructor string, opts []fencelock.Option, own ...option.Key) (option.Set, error) {
-	s, err := settings(constructor, opts, own)
-	if err == nil && s.Given(option.TTL|option.Wait|option.Backoff|option.Passes|option.Holder|option.Observe) {
-		err = fmt.Errorf("fencelock: %s: of the common options, only Prefix is allowed here", constructor)
-	}
-	return s, err
-}
-
-func settings(constructor string, opts []fencelock.Option, own []option.Key) (option.Set, error) {
+// Options applies the options of a function of a backend to the defaults and checks them. use says
+// which of the common options the function allows, and own lists the backend's own that it allows.
+// function is its name for error messages, such as "pg.NewLease".
+func Options(function string, use option.Use, opts []fencelock.Option, own ...option.Key) (option.Set, error) {
 	s := option.Set{
 		TTL:        defaultTTL,
 		Prefix:     defaultPrefix,
@@ -64,46 +47,51 @@ func settings(constructor string, opts []fencelock.Option, own []option.Key) (op
 	}
 	err := apply(&s, opts)
 	if err == nil {
-		err = checkNew(s, own)
+		err = checkOwn(s, function, own)
+	}
+	if err == nil {
+		err = s.Check(use)
 	}
 	if err != nil {
-		return s, fmt.Errorf("fencelock: %s: %w", constructor, err)
+		return s, fmt.Errorf("fencelock: %s: %w", function, err)
 	}
 	return s, nil
 }
 
-// checkNew refuses options that make no sense for the constructor of a backend.
-func checkNew(s option.Set, own []option.Key) error {
+// Settings is Options for backend.New.
+func Settings(backend string, opts []fencelock.Option, own ...option.Key) (option.Set, error) {
+	return Options(backend+".New", option.ForLocker, opts, own...)
+}
+
+// PrefixOf is Options for fences and token sources.
+func PrefixOf(function string, opts []fencelock.Option, own ...option.Key) (option.Set, error) {
+	return Options(function, option.ForNames, opts, own...)
+}
+
+// checkOwn refuses the options of backends that are not in own.
+func checkOwn(s option.Set, function string, own []option.Key) error {
 	for key := range s.Keys() {
-		if !slices.Contains(own, key) {
+		switch {
+		case slices.Contains(own, key):
+		case strings.HasPrefix(function, key.Package()+"."):
+			return fmt.Errorf("option %s is not allowed here", key)
+		default:
 			return fmt.Errorf("option %s is for package %s", key, key.Package())
 		}
-	}
-	switch {
-	case s.Given(option.MinToken):
-		return fmt.Errorf("option MinToken(%d) belongs to one name: give it to Acquire", s.MinToken)
-	case s.Given(option.MinHold):
-		return fmt.Errorf("option MinHold(%v) belongs to one lock: give it to Acquire", s.MinHold)
-	case s.Given(option.Shared):
-		return errors.New("option Shared belongs to one lock: give it to Acquire")
 	}
 	return nil
 }
 
 // override applies the options of a call to a copy of New's settings.
 func override(s option.Set, opts []fencelock.Option) (option.Set, error) {
-	prefix := s.Prefix
 	s.ForCall()
 	if err := apply(&s, opts); err != nil {
 		return s, err
 	}
+	if err := s.Check(option.ForAcquire); err != nil {
+		return s, err
+	}
 	switch {
-	case s.Given(option.Prefix):
-		return s, fmt.Errorf("option Prefix(%q) is for New only; this Locker's prefix is %q", s.Prefix, prefix)
-	case s.Given(option.Holder):
-		return s, errors.New("option Holder is for New only: goroutines of a process pass locks on to each other")
-	case s.Given(option.Observe):
-		return s, errors.New("option Observe is for New only")
 	case s.Shared && s.MinHold > 0:
 		return s, fmt.Errorf("options Shared and MinHold(%v) exclude each other: MinHold keeps others away, and Shared lets them in", s.MinHold)
 	case s.Given(option.TTL) && s.Fixed(option.TTL):
@@ -112,16 +100,7 @@ func override(s option.Set, opts []fencelock.Option) (option.Set, error) {
 	for key := range s.Keys() {
 		return s, fmt.Errorf("option %s is for New only", key)
 	}
-	return s, nil
-}
-
-// checkTry refuses a Wait that was given to TryAcquire. call is the result of override. A Wait that
-// was given to New is only a default for Acquire, so TryAcquire ignores it.
-func checkTry(call option.Set) error {
-	if call.GivenToCall(option.Wait) {
-		return fmt.Errorf("option Wait(%v) is for Acquire: TryAcquire never waits", call.Wait)
-	}
-	return nil
+	return s, s.CheckLimits()
 }
 
 // apply applies opts to s and checks the values.

@@ -52,12 +52,12 @@ func TestWrongOptionsAreRefusedWithAClearMessage(t *testing.T) {
 		{fencelock.Observe(nil), "Observe(nil)", "Observe"},
 		{nil, "option 0 is nil", "option 0 is nil"},
 	} {
-		_, err := Settings("redis", options(c.opt))
+		_, err := Options("redis.New", option.ForLocker, options(c.opt))
 		requireMessage(t, c.inNew, err)
 		if err != nil {
 			require.ErrorContains(t, err, "fencelock: redis.New: ")
 		}
-		s, err := Settings("redis", nil)
+		s, err := Options("redis.New", option.ForLocker, nil)
 		require.NoError(t, err)
 		_, err = override(s, options(c.opt))
 		requireMessage(t, c.acquire, err)
@@ -79,14 +79,16 @@ func requireMessage(t *testing.T, want string, err error) {
 
 func TestAnOptionOfAnotherBackendIsNamedAsTheUserWroteIt(t *testing.T) {
 	schema := func(s *option.Set) { s.Put(option.Key("pg.Schema"), "app") }
-	s, err := Settings("pg", options(schema), option.Key("pg.Schema"), option.Key("pg.TablePrefix"))
+	s, err := Options("pg.NewLease", option.ForLocker, options(schema), option.Key("pg.Schema"), option.Key("pg.TablePrefix"))
 	require.NoError(t, err)
 	require.Equal(t, "app", s.Own("pg.Schema"))
 
-	_, err = Settings("redis", options(schema), option.Key("redis.MinReplicas"))
+	_, err = Options("redis.New", option.ForLocker, options(schema), option.Key("redis.MinReplicas"))
 	require.EqualError(t, err, "fencelock: redis.New: option pg.Schema is for package pg")
-	_, err = PrefixOf("etcd.NewFence", options(schema))
+	_, err = Options("etcd.NewFence", option.ForNames, options(schema))
 	require.EqualError(t, err, "fencelock: etcd.NewFence: option pg.Schema is for package pg")
+	_, err = Options("pg.NewFence", option.ForNames, options(schema))
+	require.EqualError(t, err, "fencelock: pg.NewFence: option pg.Schema is not allowed here")
 	_, err = override(s, options(schema))
 	require.EqualError(t, err, "option pg.Schema is for New only")
 	_, err = override(s, options(fencelock.TTL(time.Second)))
@@ -96,7 +98,7 @@ func TestAnOptionOfAnotherBackendIsNamedAsTheUserWroteIt(t *testing.T) {
 // Passes+1 tokens are asked for, so the greatest int must not reach the backend.
 func TestPassesBeyondTheLimitMeanTheLimit(t *testing.T) {
 	for n, want := range map[int]int{0: 0, 7: 7, maxPasses: maxPasses, maxPasses + 1: maxPasses, math.MaxInt: maxPasses} {
-		s, err := Settings("redis", options(fencelock.Passes(n)))
+		s, err := Options("redis.New", option.ForLocker, options(fencelock.Passes(n)))
 		require.NoError(t, err)
 		require.Equal(t, want, s.Passes)
 	}
@@ -107,7 +109,7 @@ func TestEveryObserverIsCalledInOrder(t *testing.T) {
 	note := func(who string) fencelock.Option {
 		return fencelock.Observe(func(_ context.Context, e fencelock.Event) { calls = append(calls, who+" "+e.Name) })
 	}
-	s, err := Settings("redis", options(note("metrics"), note("logs"), note("mine")))
+	s, err := Options("redis.New", option.ForLocker, options(note("metrics"), note("logs"), note("mine")))
 	require.NoError(t, err)
 	observer(s)(t.Context(), fencelock.Event{Name: "a"})
 	require.Equal(t, []string{"metrics a", "logs a", "mine a"}, calls)
@@ -115,25 +117,51 @@ func TestEveryObserverIsCalledInOrder(t *testing.T) {
 	for _, opts := range [][]fencelock.Option{
 		{note("metrics"), fencelock.Observe(nil)}, {fencelock.Observe(nil), note("metrics")},
 	} {
-		_, err := Settings("redis", opts)
+		_, err := Options("redis.New", option.ForLocker, opts)
 		require.ErrorContains(t, err, "Observe(nil)")
 	}
-	s, err = Settings("redis", nil)
+	s, err = Options("redis.New", option.ForLocker, nil)
 	require.NoError(t, err)
 	require.Nil(t, observer(s))
 }
 
-// TryAcquire never waits. A Wait beside it is a mistake, unless it is New's default for Acquire.
-func TestTryAcquireRefusesTheOptionWait(t *testing.T) {
-	s, err := Settings("redis", options(fencelock.Wait(time.Minute)))
-	require.NoError(t, err)
-	call, err := override(s, options(fencelock.TTL(time.Second)))
-	require.NoError(t, err)
-	require.NoError(t, checkTry(call))
-	require.True(t, call.Given(option.Wait), "New's Wait stays in force for Acquire")
-	require.Equal(t, time.Minute, call.Wait)
+func TestEachKindOfFunctionRefusesWhatItDoesNotList(t *testing.T) {
+	all := map[option.Field]fencelock.Option{
+		option.TTL: fencelock.TTL(time.Second), option.Wait: fencelock.Wait(0),
+		option.Backoff: fencelock.Backoff(time.Second, time.Second), option.Passes: fencelock.Passes(1),
+		option.MinToken: fencelock.MinToken(1), option.MinHold: fencelock.MinHold(time.Second),
+		option.Shared: fencelock.Shared(), option.Prefix: fencelock.Prefix("x"), option.Holder: fencelock.Holder("x"),
+		option.Observe: fencelock.Observe(func(context.Context, fencelock.Event) {}),
+	}
+	for use, want := range map[option.Use]option.Field{
+		option.ForNames: option.Prefix, option.ForTxLock: option.Prefix | option.Wait, option.ForTables: 0,
+	} {
+		for f := range option.Common {
+			require.Contains(t, all, f)
+			_, err := Options("pg.F", use, options(all[f]))
+			if want&f != 0 {
+				require.NoError(t, err)
+				continue
+			}
+			require.ErrorContains(t, err, "fencelock: pg.F: option "+f.String())
+			require.ErrorContains(t, err, "is not allowed here")
+		}
+	}
+}
 
-	call, err = override(s, options(fencelock.Wait(3*time.Second)))
+func TestADurationAboveTheBackendsLimitIsRefusedByName(t *testing.T) {
+	s, err := Options("pg.NewRow", option.ForLocker, options(fencelock.TTL(time.Hour)))
 	require.NoError(t, err)
-	require.EqualError(t, checkTry(call), "option Wait(3s) is for Acquire: TryAcquire never waits")
+	tooShort := s
+	require.EqualError(t, tooShort.Limit(option.TTL, time.Minute, "the server says so"),
+		"option TTL(1h0m0s) is too long: the maximum is 1m0s, because the server says so")
+
+	require.NoError(t, s.Limit(option.TTL, time.Hour, "of this"))
+	require.NoError(t, s.Limit(option.MinHold, time.Minute, "of that"))
+	_, err = override(s, options(fencelock.TTL(time.Hour), fencelock.MinHold(time.Minute)))
+	require.NoError(t, err)
+	_, err = override(s, options(fencelock.TTL(time.Hour+1)))
+	require.ErrorContains(t, err, "option TTL(1h0m0.000000001s) is too long")
+	_, err = override(s, options(fencelock.MinHold(time.Hour)))
+	require.ErrorContains(t, err, "option MinHold(1h0m0s) is too long: the maximum is 1m0s, because of that")
 }

@@ -55,6 +55,7 @@ type Set struct {
 	given     Field       // options given to New or, after ForCall, to the call
 	inherited Field       // options given to New that also apply to the call
 	newOnly   Field       // options that a call may not give
+	limits    []limit     // the longest durations that the backend can handle
 	own       map[Key]any // options of backends; copies of a Set share the map, so it is never changed
 }
 
@@ -63,9 +64,6 @@ func (s *Set) Give(f Field) { s.given |= f }
 
 // Given reports whether f applies because somebody has given it, either to New or to the call.
 func (s *Set) Given(f Field) bool { return (s.given|s.inherited)&f != 0 }
-
-// GivenToCall reports whether f was given to the call itself. It is for Sets made by ForCall.
-func (s *Set) GivenToCall(f Field) bool { return s.given&f != 0 }
 
 // Fix declares that only New accepts f.
 func (s *Set) Fix(f Field) { s.newOnly |= f }

@@ -1,0 +1,71 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+)
+
+func wrapped(err error) error { return fmt.Errorf("the clean-up failed, too: %w", err) }
+
+func TestOnlyTheOutermostErrorCanSpareAnUndo(t *testing.T) {
+	held := &fencelock.HeldError{}
+	for name, c := range map[string]struct {
+		err   error
+		undos int
+	}{
+		"Definite":              {Definite(errBroken), 0},
+		"Unfit":                 {Unfit(errBroken), 0},
+		"ErrHeld":               {fencelock.ErrHeld, 0},
+		"HeldError":             {held, 0},
+		"wrapped Definite":      {wrapped(Definite(errBroken)), 1},
+		"joined Unfit":          {errors.Join(Unfit(errBroken), errBroken), 1},
+		"wrapped ErrHeld":       {wrapped(fencelock.ErrHeld), 1},
+		"wrapped HeldError":     {wrapped(held), 1},
+		"NeedsUndo of Definite": {NeedsUndo(Definite(errBroken)), 1},
+		"NeedsUndo of a held":   {NeedsUndo(held), 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, s *server, l *Locker) {
+				s.on("try", func(context.Context, Request) error { return c.err })
+				_, err := l.TryAcquire(t.Context(), "a")
+				require.Error(t, err)
+				synctest.Wait()
+				require.Equal(t, c.undos, s.count("undo"))
+			})
+		})
+	}
+}
+
+func TestAWrappedTemporaryErrorEndsTheWait(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.on("try", func(context.Context, Request) error { return wrapped(Temporary(errBroken)) })
+		_, err := l.Acquire(t.Context(), "a", fencelock.Wait(ttl))
+		require.ErrorIs(t, err, errBroken)
+	})
+}
+
+func TestAReleaseIsRepeatedAfterAWrappedFinalError(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		k := acquire(t, l, "a")
+		s.on("release", func(context.Context, Request) error {
+			s.on("release", nil)
+			return wrapped(Final(errBroken))
+		})
+		require.ErrorIs(t, k.Release(t.Context()), errBroken)
+		free(t, k)
+		require.Empty(t, s.holder("a"))
+	})
+}
+
+func TestMarkingNilGivesNil(t *testing.T) {
+	for _, mark := range []func(error) error{Definite, Unfit, Temporary, NeedsUndo, Final} {
+		require.NoError(t, mark(nil))
+	}
+}
