@@ -68,10 +68,33 @@ func tryAcquireReturnsErrHeld(t *tester) {
 	}
 }
 
+// A process that waits for a lock gets it when the holder releases it, and not before.
+func waiterGetsReleasedLock(t *tester) {
+	l, other, name := t.newLocker(), t.newLocker(), t.newName()
+	lock := t.acquire(l, name)
+	for _, waiter := range []Locker{other, l} {
+		t.checkHeld(waiter, name) // also connects to the server
+		result := t.acquireInBackground(t.withTimeout(longWait), waiter, name)
+		select {
+		case got := <-result:
+			t.Fatalf("Acquire returned with the error %v although somebody else holds the lock", got.err)
+		case <-time.After(300 * time.Millisecond): // long enough to enter the server's queue
+		}
+		t.release(lock)
+		got := <-result
+		if got.err != nil {
+			t.Fatalf("Acquire of a lock that its holder has released: %v", got.err)
+		}
+		t.checkTokens(lock, got.lock, false)
+		lock = got.lock
+	}
+	t.release(lock)
+}
+
 // The option Wait ends a wait with ErrHeld. If the context ends the wait, the error
 // also matches the error of the context.
 func waitOptionLimitsWaiting(t *tester) {
-	const limit = 500 * time.Millisecond
+	limit := max(t.backend.TTL, time.Second) // long enough for a busy server to say that the lock is held
 	l, other, name := t.newLocker(), t.newLocker(), t.newName()
 	withWait := t.newLocker(fencelock.Wait(limit))
 	lock := t.acquire(l, name)
@@ -194,6 +217,9 @@ func goroutinesAreServedInOrder(t *tester) {
 		}
 	}
 	if len(order) != waiters || swapped > waiters*waiters/40 {
+		if stalled := t.stalls.between(t.began, time.Now()); stalled > 0 {
+			t.repeat("this process was stalled for %v, so the goroutines may have asked in another order", stalled)
+		}
 		t.Errorf("%d goroutines asked for the lock one after the other, but got it in the order %v", waiters, order)
 	}
 }
@@ -210,10 +236,11 @@ func invalidArgumentsAreNotSent(t *tester) {
 		defer link.Heal()
 	}
 	ctx := t.withTimeout(longWait)
-	for what, args := range map[string]struct {
+	type arguments struct {
 		name   string
 		option fencelock.Option
-	}{
+	}
+	invalid := map[string]arguments{
 		"an empty name":                    {"", fencelock.Passes(1)},
 		"a name of 8 KiB + 1":              {strings.Repeat("x", 8<<10+1), fencelock.Passes(1)},
 		"a TTL of 9 ms":                    {"x", fencelock.TTL(9 * time.Millisecond)},
@@ -223,12 +250,17 @@ func invalidArgumentsAreNotSent(t *tester) {
 		"a Backoff with max < min":         {"x", fencelock.Backoff(time.Second, time.Millisecond)},
 		"a negative MinToken":              {"x", fencelock.MinToken(-1)},
 		"negative Passes":                  {"x", fencelock.Passes(-1)},
-		"a negative MinHold":               {"x", fencelock.MinHold(-time.Second)},
-		"a MinHold of 60 ns":               {"x", fencelock.MinHold(60)},
-		"the option Holder, only for New":  {"x", fencelock.Holder("web-3")},
 		"the option Prefix, only for New":  {"x", fencelock.Prefix("other/")},
 		"the option Observe, only for New": {"x", fencelock.Observe(func(context.Context, fencelock.Event) {})},
-	} {
+	}
+	if t.has(MinHold) {
+		invalid["a negative MinHold"] = arguments{"x", fencelock.MinHold(-time.Second)}
+		invalid["a MinHold of 60 ns"] = arguments{"x", fencelock.MinHold(60)}
+	}
+	if t.has(Holder) {
+		invalid["the option Holder, only for New"] = arguments{"x", fencelock.Holder("web-3")}
+	}
+	for what, args := range invalid {
 		for _, acquire := range []acquireFunc{l.Acquire, l.TryAcquire} {
 			lock, err := acquire(ctx, args.name, args.option)
 			switch {
@@ -261,9 +293,9 @@ func serverErrorsAreNotErrHeld(t *tester) {
 	acquireFrom := func(server string, l Locker) {
 		t.Helper()
 		name := t.newName()
-		_, err := l.TryAcquire(t.withTimeout(2*time.Second), name)
+		_, err := l.TryAcquire(t.withTimeout(time.Second), name)
 		check("TryAcquire from "+server, name, err)
-		_, err = l.Acquire(t.withTimeout(2*time.Second), name)
+		_, err = l.Acquire(t.withTimeout(time.Second), name)
 		check("Acquire from "+server, name, err)
 	}
 	tested := false

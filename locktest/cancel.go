@@ -21,14 +21,16 @@ func cancelledAcquireFreesTheLockAtOnce(t *tester) {
 	l, link := t.newLockerWithLink()
 	other := t.newLocker()
 	t.release(t.acquire(l, t.newName())) // connects to the server
-	link.Delay(4 * timeout)
+	link.Delay(6 * timeout)
 	for _, acquire := range []acquireFunc{l.Acquire, l.TryAcquire} {
 		t.forEach(t.newNamesUpTo(20), 20, func(name string) error {
 			ctx, cancel := context.WithTimeout(context.Background(), timeout)
 			defer cancel()
 			start := time.Now()
 			lock, err := acquire(ctx, name)
-			switch took := time.Since(start); {
+			switch took := t.since(start); {
+			case err == nil && time.Since(start)-took > timeout: // stalled until the reply was there
+				return lock.Release(context.Background())
 			case err == nil:
 				_ = lock.Release(context.Background())
 				return errors.New("got a lock before its delayed reply can have arrived; does Link.Delay work?")
@@ -144,7 +146,7 @@ func acquireReturnsInTimeAfterBlackHole(t *tester) {
 	t.forEach(append(held, free...), 20, func(name string) error {
 		for _, acquire := range []acquireFunc{l.Acquire, l.TryAcquire} {
 			link.BlackHole()
-			if err := checkReturnsInTime(acquire, name); err != nil {
+			if err := t.checkReturnsInTime(acquire, name); err != nil {
 				return err
 			}
 		}
@@ -161,13 +163,13 @@ func acquireReturnsInTimeAfterBlackHole(t *tester) {
 
 // checkReturnsInTime checks that acquire returns an error soon after its context has
 // ended. The server must be unreachable.
-func checkReturnsInTime(acquire acquireFunc, name string) error {
+func (t *tester) checkReturnsInTime(acquire acquireFunc, name string) error {
 	const timeout = 300 * time.Millisecond
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	start := time.Now()
 	_, err := acquire(ctx, name)
-	switch took := time.Since(start); {
+	switch took := t.since(start); {
 	case err == nil:
 		return fmt.Errorf("got the lock on %q from a server that cannot be reached", name)
 	case took > timeout+time.Second:
@@ -191,7 +193,7 @@ func queuedAcquireReturnsInTime(t *tester) {
 		defer cancel()
 		start := time.Now()
 		_, err := l.Acquire(ctx, name)
-		if took := time.Since(start); took > timeout+time.Second || !errors.Is(err, context.DeadlineExceeded) {
+		if took := t.since(start); took > timeout+time.Second || !errors.Is(err, context.DeadlineExceeded) {
 			return fmt.Errorf("returned after %v with %w; want DeadlineExceeded after %v", took, err, timeout)
 		}
 		return nil
@@ -211,7 +213,7 @@ func acquireReturnsInTimeWithoutServer(t *tester) {
 	}
 	l := t.closeAtEnd(t.backend.Refused(t, t.shortTTL()))
 	for _, acquire := range []acquireFunc{l.Acquire, l.TryAcquire} {
-		t.forEach(t.newNamesUpTo(20), 20, func(name string) error { return checkReturnsInTime(acquire, name) })
+		t.forEach(t.newNamesUpTo(20), 20, func(name string) error { return t.checkReturnsInTime(acquire, name) })
 	}
 }
 

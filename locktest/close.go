@@ -81,6 +81,10 @@ func closeUndoesPendingAttempts(t *tester) {
 	}
 	observer := t.newLocker()
 	t.waitUntil("the first attempt has reached the server", longWait, func() bool {
+		// Status does not compete with a client that needs several round trips.
+		if _, ok := observer.(fencelock.Inspector); ok {
+			return t.status(observer, names[0]).Held
+		}
 		lock, err := observer.TryAcquire(context.Background(), names[0])
 		if err == nil {
 			t.release(lock)
@@ -99,14 +103,14 @@ func closeUndoesPendingAttempts(t *tester) {
 			}
 		}
 	}
-	if undone == 0 {
-		t.Error("all attempts succeeded before Close, so nothing was tested; does Link.Delay work?")
-	}
 	for _, name := range names {
 		lock, err := other.TryAcquire(t.withTimeout(longWait), name)
 		if err != nil {
 			t.Fatalf("Close has returned, but it has left something on the server: %v", err)
 		}
 		t.release(lock)
+	}
+	if undone == 0 {
+		t.repeat("all attempts succeeded before Close; does Link.Delay work?")
 	}
 }

@@ -61,7 +61,10 @@ func eventsAreInOrder(t *tester) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.waitUntil("a renewal is reported", t.backend.TTL+shortWait, contains(released, fencelock.EventRenew))
+	t.waitUntil("a renewal is reported", t.backend.TTL+shortWait, func() bool {
+		t.checkStaysHeld(lock, 0)
+		return contains(released, fencelock.EventRenew)()
+	})
 	if _, err := l.TryAcquire(ctx, released); !errors.Is(err, fencelock.ErrHeld) {
 		t.Fatalf("TryAcquire of a lock that is held: %v, want ErrHeld", err)
 	}

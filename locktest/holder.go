@@ -2,7 +2,7 @@ package locktest
 
 import (
 	"errors"
-	"fmt"
+	"slices"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -13,26 +13,29 @@ func othersSeeHolder(t *tester) {
 	const first, second = "web-3 importer[4121]", "10.0.0.7:8080"
 	l, other, name := t.newLocker(fencelock.Holder(first)), t.newLocker(fencelock.Holder(second)), t.newName()
 	lock := t.acquire(l, name)
+	observer := t.newLocker()
 	isShown := func(want string) bool {
-		end := time.Now().Add(shortWait)
-		for {
-			switch got := t.status(t.newLocker(), name).Holder; {
+		for start := time.Now(); ; {
+			switch got := t.status(observer, name).Holder; {
 			case got == want:
 				return true
 			case got != "":
 				t.Fatalf("Status says that %q has the lock, but it is %q", got, want)
-			case time.Now().After(end):
+			case t.since(start) > shortWait:
 				return false
 			}
 			<-time.After(5 * time.Millisecond)
 		}
 	}
 	if !isShown(first) {
+		if t.has(Holder) {
+			t.Fatalf("Status does not say that %q has the lock", first)
+		}
 		t.Skip("NOT TESTED: the backend does not store the option Holder")
 	}
 	for what, err := range map[string]error{
 		"TryAcquire":        errorOf(other.TryAcquire(t.withTimeout(longWait), name)),
-		"Acquire with Wait": errorOf(other.Acquire(t.withTimeout(longWait), name, fencelock.Wait(time.Second))),
+		"Acquire with Wait": errorOf(other.Acquire(t.withTimeout(longWait), name, fencelock.Wait(max(t.backend.TTL, 2*time.Second)))),
 	} {
 		var held *fencelock.HeldError
 		if !errors.As(err, &held) || held.Holder != first {
@@ -56,22 +59,28 @@ func shortLocksNeedNoRequestForHolder(t *tester) {
 	if t.backend.Commands == nil {
 		t.Skip("NOT TESTED: set Backend.Commands to run this case")
 	}
-	const locks = 5
-	requests := func(holder string) int {
+	// Each lock is counted by itself, so that one which a busy machine made last longer can be
+	// left out.
+	const hold, brief, samples = 20 * time.Millisecond, 80 * time.Millisecond, 5
+	requests := func(holder string) (counts []int) {
 		l := t.newLocker(fencelock.Holder(holder))
 		t.release(t.acquire(l, t.newName())) // connects to the server
-		before := t.backend.Commands(t)
-		for range locks {
+		for start := time.Now(); len(counts) < samples; {
+			if time.Since(start) > shortWait {
+				t.repeat("only %d locks were acquired and released within %v each", len(counts), brief)
+			}
+			before, began := t.backend.Commands(t), time.Now()
 			lock := t.acquire(l, t.newName())
-			t.checkStaysHeld(lock, 20*time.Millisecond)
+			t.checkStaysHeld(lock, hold)
 			t.release(lock)
+			if time.Since(began) < brief {
+				counts = append(counts, t.backend.Commands(t)-before)
+			}
 		}
-		return t.backend.Commands(t) - before
+		return counts
 	}
-	t.retry(func() error { // on a busy machine, a lock may be held for longer
-		if without, with := requests(""), requests("web-3"); with > without {
-			return fmt.Errorf("%d short locks took %d requests with the option Holder, and %d without", locks, with, without)
-		}
-		return nil
-	})
+	// The least count is that of the lock alone: others may include a heartbeat.
+	if without, with := requests(""), requests("web-3"); slices.Min(with) > slices.Min(without) {
+		t.Errorf("short locks took %v requests with the option Holder, and %v without", with, without)
+	}
 }

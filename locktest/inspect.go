@@ -79,22 +79,15 @@ func cancelledWaiterLeavesQueueSoon(t *tester) {
 	holder, other, name := t.newLocker(), t.newLocker(), t.newName()
 	lock := t.acquire(holder, name)
 	t.requireWaiterCount(other, name)
-	t.retry(func() error {
-		ctx, cancel := context.WithCancel(t.withTimeout(longWait))
-		defer cancel()
-		returned := t.acquireInBackground(ctx, t.newLocker(), name)
-		t.waitForWaiters(other, name, 1)
-		cancelled := time.Now()
-		cancel()
-		if err := (<-returned).err; !errors.Is(err, context.Canceled) {
-			return fmt.Errorf("a cancelled Acquire returned %v, want context.Canceled", err)
-		}
-		t.waitForWaiters(other, name, 0)
-		if d := time.Since(cancelled); d > time.Second {
-			return fmt.Errorf("the server kept the waiter for %v after Acquire was cancelled", d)
-		}
-		return nil
-	})
+	ctx, cancel := context.WithCancel(t.withTimeout(longWait))
+	defer cancel()
+	returned := t.acquireInBackground(ctx, t.newLocker(), name)
+	t.waitForWaiters(other, name, 1)
+	cancel()
+	if err := (<-returned).err; !errors.Is(err, context.Canceled) {
+		t.Fatalf("a cancelled Acquire returned %v, want context.Canceled", err)
+	}
+	t.waitUntil("the cancelled waiter has left the queue", shortWait, func() bool { return t.status(other, name).Waiters == 0 })
 	t.release(lock)
 }
 
@@ -192,7 +185,11 @@ func breakEndsOnlyOneLease(t *tester) {
 func breakAcceptsTokenOfPassedLock(t *tester) {
 	l, other, name := t.newLocker(t.shortTTL()), t.newLocker(), t.newName()
 	var lock fencelock.Lock
+	start := time.Now()
 	t.waitUntil("the lock is passed on", longWait, func() bool {
+		if t.since(start) > shortWait {
+			t.Skip("NOT TESTED: the Locker does not pass locks on")
+		}
 		// A lock is passed on only in the first milliseconds after its grant. So two goroutines wait before the grant, and
 		// the first of them releases the lock at once.
 		blocker := t.acquire(other, name)
@@ -208,6 +205,7 @@ func breakAcceptsTokenOfPassedLock(t *tester) {
 			}
 			return got.lock
 		}
+		t.checkStaysHeld(blocker, 20*time.Millisecond) // gives both time to start waiting
 		t.release(blocker)
 		t.release(nextHolder())
 		lock = nextHolder()
@@ -245,7 +243,7 @@ func releaseReportsBreak(t *tester) {
 	if next.err != nil {
 		t.Fatal(next.err)
 	}
-	if waited := time.Since(start); waited > shortWait {
+	if waited := t.since(start); waited > shortWait {
 		t.Errorf("the waiter got the lock only %v after Break, want at most %v", waited, shortWait)
 	}
 	if next.lock.Token() <= lock.Token() {

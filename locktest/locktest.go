@@ -27,6 +27,7 @@ import (
 	"os/exec"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -124,143 +125,112 @@ type Backend struct {
 	// Queues means that the server queues the waiting processes and serves them in the
 	// order in which they came.
 	Queues bool
+
+	// Unfair means that the backend does not promise a waiting process its turn while another one
+	// keeps asking for the lock, as when waiters poll. The cases for fairness are left out.
+	Unfair bool
+
+	// Features lists the optional features that the backend has. Their cases must pass. The suite
+	// probes for the others, and skips their cases if the Locker refuses or ignores the option.
+	Features Features
+
+	// Scope selects the cases. The default is all of them.
+	Scope Scope
 }
 
-type testCase struct {
-	name string
-	run  func(*tester)
+// Features is a set of options that a backend need not have. Combine them with |.
+type Features uint
 
-	// alone means that no other case may run at the same time, because this case looks
-	// at the whole server or needs all processors.
-	alone bool
+// Each feature stands for the option of package fencelock with the same name.
+const (
+	MinHold Features = 1 << iota
+	Holder
+	Shared
+)
 
-	// applies reports whether a backend can have what the case is about. If it is nil,
-	// every backend can.
-	applies func(Backend) bool
-}
+// Scope selects a part of the suite. Each scope includes the ones after it.
+type Scope int
 
-// The cases that run in parallel spend most of their time waiting. The longest come
-// first, so that the suite ends sooner.
-var cases = []testCase{
-	{name: "LockSurvivesShortOutage", run: lockSurvivesShortOutage},
-	{name: "ReacquiredLockIsRenewed", run: reacquiredLockIsRenewed},
-	{name: "LockOutlivesAcquireContext", run: lockOutlivesAcquireContext},
-	{name: "LossReportedInTimeAfterSlowRenewal", run: lossReportedInTimeAfterSlowRenewal},
-	{name: "LossReportedInTimeAfterSlowGrant", run: lossReportedInTimeAfterSlowGrant},
-	{name: "BreakAcceptsTokenOfPassedLock", run: breakAcceptsTokenOfPassedLock},
-	{name: "CancelledWaiterLeavesQueueSoon", run: cancelledWaiterLeavesQueueSoon},
-	{name: "ProcessKeepsPlaceInQueue", run: processKeepsPlaceInQueue, applies: func(b Backend) bool { return b.Queues }},
-	{name: "LossReportedInTimeAfterSlowQueuedGrant", run: lossReportedInTimeAfterSlowQueuedGrant},
-	{name: "LosingOneLockKeepsOthers", run: losingOneLockKeepsOthers},
-	{name: "ServerErrorsAreNotErrHeld", run: serverErrorsAreNotErrHeld},
-	{name: "FormerHolderCannotDisturbNextHolder", run: formerHolderCannotDisturbNextHolder},
-	{name: "StuckRenewalDoesNotDelayOthers", run: stuckRenewalDoesNotDelayOthers, applies: func(b Backend) bool { return b.Stick != nil }},
-	{name: "AcquireNeverReturnsExpiredLock", run: acquireNeverReturnsExpiredLock},
-	{name: "PausedHolderLearnsOfLoss", run: pausedHolderLearnsOfLoss, applies: func(b Backend) bool { return b.Worker != nil && pauseProcess != nil }},
-	{name: "LateReleaseKeepsNextHolder", run: lateReleaseKeepsNextHolder},
-	{name: "BreakEndsOnlyOneLease", run: breakEndsOnlyOneLease},
-	{name: "LockDescribesItself", run: lockDescribesItself},
-	{name: "TryAcquireReturnsErrHeld", run: tryAcquireReturnsErrHeld},
-	{name: "WaitOptionLimitsWaiting", run: waitOptionLimitsWaiting},
-	{name: "EndedContextAcquiresNothing", run: endedContextAcquiresNothing},
-	{name: "NamesAreIndependent", run: namesAreIndependent},
-	{name: "PrefixesAreIndependent", run: prefixesAreIndependent},
-	{name: "GoroutinesAreServedInOrder", run: goroutinesAreServedInOrder},
-	{name: "EachAcquireGetsHigherToken", run: eachAcquireGetsHigherToken},
-	{name: "PassesZeroPassesNothingOn", run: passesZeroPassesNothingOn},
-	{name: "MinTokenIsHonoured", run: minTokenIsHonoured},
-	{name: "MinTokenFarAheadIsRefused", run: minTokenFarAheadIsRefused},
-	{name: "WaiterGetsItsMinToken", run: waiterGetsItsMinToken},
-	{name: "WaiterGetsItsTTL", run: waiterGetsItsTTL},
-	{name: "ProcessesTakeTurns", run: processesTakeTurns},
-	{name: "ReleaseWithEndedContext", run: releaseWithEndedContext},
-	{name: "SecondReleaseDoesNothing", run: secondReleaseDoesNothing},
-	{name: "InterruptedReleaseCanBeRepeated", run: interruptedReleaseCanBeRepeated},
-	{name: "LossReportedInTimeAfterFreeze", run: lossReportedInTimeAfterFreeze},
-	{name: "LossReportedInTimeAfterBlackHole", run: lossReportedInTimeAfterBlackHole},
-	{name: "LossReportedInTimeAfterDelay", run: lossReportedInTimeAfterDelay},
-	{name: "LossReportedInTimeAfterCut", run: lossReportedInTimeAfterCut},
-	{name: "RenewalDoesNotRecreateLock", run: renewalDoesNotRecreateLock},
-	{name: "AcquireReturnsInTimeAfterBlackHole", run: acquireReturnsInTimeAfterBlackHole},
-	{name: "QueuedAcquireReturnsInTime", run: queuedAcquireReturnsInTime},
-	{name: "AcquireReturnsInTimeWithoutServer", run: acquireReturnsInTimeWithoutServer},
-	{name: "LockOfDeadHolderExpires", run: lockOfDeadHolderExpires},
-	{name: "WithLockAlwaysReleases", run: withLockAlwaysReleases},
-	{name: "WithLockReportsLoss", run: withLockReportsLoss},
-	{name: "WithLockEndsWithContext", run: withLockEndsWithContext},
-	{name: "CloseEndsEverything", run: closeEndsEverything},
-	{name: "CloseUndoesPendingAttempts", run: closeUndoesPendingAttempts},
-	{name: "EventsAreInOrder", run: eventsAreInOrder},
-	{name: "StatusDescribesLock", run: statusDescribesLock},
-	{name: "ReleaseReportsBreak", run: releaseReportsBreak},
-	{name: "InspectorRejectsInvalidArguments", run: inspectorRejectsInvalidArguments},
-	{name: "MinHoldKeepsLockTaken", run: minHoldKeepsLockTaken},
-	{name: "MinHoldEnds", run: minHoldEnds},
-	{name: "OthersSeeHolder", run: othersSeeHolder},
-	{name: "SharedLocksExcludeExclusiveOnes", run: sharedLocksExcludeExclusiveOnes},
-	{name: "SharedLocksWaitBehindExclusiveWaiter", run: sharedLocksWaitBehindExclusiveWaiter},
-	{name: "SharedLocksFollowWhenExclusiveWaiterGivesUp", run: sharedLocksFollowWhenExclusiveWaiterGivesUp},
-	{name: "SharedLocksExpireOneByOne", run: sharedLocksExpireOneByOne},
-	{name: "DeadWaiterKeepsNobodyOut", run: deadWaiterKeepsNobodyOut},
-	{name: "BreakEndsAllSharedLocks", run: breakEndsAllSharedLocks},
-	{name: "SharedTokenSatisfiesEqualMinToken", run: sharedTokenSatisfiesEqualMinToken},
+const (
+	// ScopeAll is the whole suite.
+	ScopeAll Scope = iota
 
-	{name: "InvalidArgumentsAreNotSent", run: invalidArgumentsAreNotSent, alone: true},
-	{name: "CancelledAcquireFreesTheLockAtOnce", run: cancelledAcquireFreesTheLockAtOnce, alone: true},
-	{name: "CancelAtTheMomentOfGrant", run: cancelAtTheMomentOfGrant, alone: true},
-	{name: "CancelledAttemptCannotComeBack", run: cancelledAttemptCannotComeBack, alone: true},
-	{name: "FailedAcquireLeavesNothing", run: failedAcquireLeavesNothing, alone: true},
-	{name: "NoRenewalAfterRelease", run: noRenewalAfterRelease, alone: true},
-	{name: "GoroutinesExcludeEachOther", run: goroutinesExcludeEachOther, alone: true},
-	{name: "TokensRise", run: tokensRise, alone: true},
-	{name: "SharedAndExclusiveLocksMix", run: sharedAndExclusiveLocksMix, alone: true},
-	{name: "ShortLocksNeedNoRequestForHolder", run: shortLocksNeedNoRequestForHolder, alone: true},
-	{name: "ManyNamesAtOnce", run: manyNamesAtOnce, alone: true},
-	{name: "FairWithPasses", run: fairWithPasses, alone: true, applies: notShort},
-	{name: "FairWithoutPasses", run: fairWithoutPasses, alone: true, applies: notShort},
-	{name: "IdleLockerKeepsNothing", run: idleLockerKeepsNothing, alone: true},
-}
+	// ScopeDriver leaves out the cases whose result does not depend on the server. It is for
+	// Lockers that are built on the engine of this module, which passes those cases once for all.
+	ScopeDriver
 
-// notShort leaves out contests between processes with -short: they need the whole
-// machine.
-func notShort(Backend) bool { return !testing.Short() }
+	// ScopeCore tests only grant, refusal, hand-over and renewal, in less than two TTLs. It is for
+	// running a backend that passes the suite under many configurations.
+	ScopeCore
+)
 
-// Run tests a backend. Each test case is a subtest of t. With most backends, the
-// suite takes less than a minute.
+// Run tests a backend. Each test case is a subtest of t. With most backends, the suite takes less
+// than a minute. Suites for different servers may run in parallel.
 //
-// With -short, the cases repeat their steps less often. For a longer search for rare
-// faults, set FENCELOCK_TEST_SOAK=1 in the environment.
+// With -short, the cases repeat their steps less often. For a longer search for rare faults, set
+// FENCELOCK_TEST_SOAK=1 in the environment.
 //
-// The suite tolerates a busy machine. It allows ten times as long as the documented
-// limits. If a case fails while other cases are running, or while this process was
-// stalled, the suite runs that case again, alone.
+// A failure is final. The suite tolerates a busy machine in other ways: it allows ten times as long
+// as the documented limits, and does not count the time for which this process was stalled. It
+// repeats a case only if the case has shown that its own premise failed, for example because a lock
+// expired while this process was stalled for more than half of the TTL.
 func Run(t *testing.T, b Backend) {
+	b = b.withDefaults(t)
+	stalls := startStallDetector()
+	defer stalls.close()
+	for _, group := range groups {
+		// t.Parallel would run only GOMAXPROCS cases at the same time. That is too few, because
+		// most cases just wait.
+		slots := make(chan struct{}, group.parallel(b))
+		var running sync.WaitGroup
+		for _, c := range group.cases {
+			if !c.appliesTo(b) {
+				continue
+			}
+			slots <- struct{}{}
+			running.Go(func() {
+				defer func() { <-slots }()
+				t.Run(c.name, func(t *testing.T) { runCase(t, c, b, stalls) })
+			})
+		}
+		running.Wait()
+	}
+}
+
+// RunSynctest is like [Run] for a backend that lives in this process. It runs each case in its own
+// bubble of [testing/synctest], so waiting for a TTL takes no time. It calls open inside each bubble,
+// and open must create a new server there.
+//
+// It leaves out the cases that need real time to pass while goroutines are busy, which are those
+// that count the grants of competing processes. Backend.Worker must be nil.
+func RunSynctest(t *testing.T, open func(t *testing.T) Backend) {
+	var described Backend
+	synctest.Test(t, func(t *testing.T) { described = open(t).withDefaults(t) })
+	if described.Worker != nil {
+		t.Fatal("locktest: Backend.Worker is set, but another process cannot join a bubble; use Run")
+	}
+	for _, group := range groups {
+		for _, c := range group.cases {
+			if !c.appliesTo(described) || c.realTime {
+				continue
+			}
+			t.Run(c.name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { runCase(t, c, open(t).withDefaults(t), nil) })
+			})
+		}
+	}
+}
+
+func (b Backend) withDefaults(t *testing.T) Backend {
+	t.Helper()
 	if b.New == nil {
 		t.Fatal("locktest: Backend.New is nil; set it to a function that returns a new Locker")
+	}
+	if b.Scope < ScopeAll || b.Scope > ScopeCore {
+		t.Fatalf("locktest: Backend.Scope is %d; use ScopeAll, ScopeDriver or ScopeCore", b.Scope)
 	}
 	if b.TTL == 0 {
 		b.TTL = time.Second
 	}
-	r := &runner{t: t, backend: b, stalls: startStallDetector()}
-	defer r.stalls.close()
-
-	// t.Parallel would run only GOMAXPROCS cases at the same time. That is too few,
-	// because most cases just wait.
-	parallel := 16
-	if b.Session {
-		parallel = 6 // the server is busy starting a session for each lock
-	}
-	slots := make(chan struct{}, parallel)
-	var running sync.WaitGroup
-	for _, c := range cases {
-		if c.applies != nil && !c.applies(b) {
-			continue
-		}
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			r.run(c)
-		})
-	}
-	running.Wait()
+	return b
 }

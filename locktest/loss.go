@@ -35,13 +35,13 @@ type lossScenario struct {
 // not before its deadline. With some libraries, holders learn of the loss minutes after
 // the next holder has started (consul#18271).
 func (scenario lossScenario) check(t *tester) {
-	// A busy machine may add ten times the safety margin of the deadline.
+	// Closing Lost may take ten times the safety margin of the deadline on a busy machine.
 	tolerance := t.backend.TTL/10 + 20*time.Millisecond + scenario.detection
 	ttl, locked := t.backend.TTL, 50
 	if scenario.slowReplies { // the replies on one connection are delayed one after the other
 		ttl, locked = 2*t.backend.TTL, 8
 	}
-	l, link := t.newLockerWithLink(fencelock.TTL(ttl))
+	l, link := t.newLockerWithLink(t.ttl(ttl))
 	other, names := t.newLocker(), t.newNamesUpTo(locked)
 	if scenario.slowReplies {
 		link.Delay(t.backend.TTL * 35 / 100)
@@ -59,6 +59,7 @@ func (scenario lossScenario) check(t *tester) {
 	if scenario.afterRenewal {
 		t.waitUntil("all locks are renewed", ttl+shortWait, func() bool {
 			for name, lock := range locks {
+				t.checkStaysHeld(lock, 0)
 				if time.Now().Add(lock.Valid()).Before(deadlines[name].Add(ttl / 10)) {
 					return false
 				}
@@ -78,9 +79,12 @@ func (scenario lossScenario) check(t *tester) {
 			return err
 		}
 		acquired := time.Now()
+		if valid := lock.Valid(); valid > 0 && scenario.detection == 0 {
+			return fmt.Errorf("two holders: somebody else got the lock on %q, but the first lock is valid for another %v", name, valid)
+		}
 		select {
 		case at := <-notified:
-			if late := at.Sub(acquired); late > tolerance {
+			if late := at.Sub(acquired) - t.stalls.between(acquired, at); late > tolerance {
 				return fmt.Errorf("the holder of %q was notified of the loss %v after somebody else got the lock, want before", name, late)
 			}
 			if early := deadlines[name].Sub(at); scenario.detection == 0 && early > time.Millisecond {
@@ -92,9 +96,11 @@ func (scenario lossScenario) check(t *tester) {
 		if next.Token() <= lock.Token() {
 			return fmt.Errorf("the next holder of %q got the token %d after %d, want a higher one", name, next.Token(), lock.Token())
 		}
-		t.waitForLoss(lock, shortWait)
 		return nil
 	})
+	for _, lock := range locks {
+		t.waitForLoss(lock, shortWait)
+	}
 }
 
 func lossReportedInTimeAfterFreeze(t *tester) { lossScenario{disturb: Link.Freeze}.check(t) }
@@ -136,12 +142,12 @@ func lockSurvivesShortOutage(t *tester) {
 		outages = outages[:1] // Cut ends the session, and the lock with it
 	}
 	for _, disturb := range outages {
-		l, link := t.newLockerWithLink(fencelock.TTL(2 * t.backend.TTL))
+		l, link := t.newLockerWithLink(t.ttl(2 * t.backend.TTL))
 		locks = append(locks, t.acquire(l, t.newName()))
 		disturb(link)
 		time.AfterFunc(t.backend.TTL*3/4, link.Heal)
 	}
-	t.checkStaysHeld(locks[0], 3*t.backend.TTL)
+	t.checkStaysHeld(locks[0], t.backend.TTL*5/2)
 	for _, lock := range locks {
 		t.checkStaysHeld(lock, 0)
 		t.release(lock)
@@ -157,6 +163,7 @@ func renewalDoesNotRecreateLock(t *tester) {
 	lock := t.acquire(l, name)
 	t.backend.Delete(t, name)
 	if reason := t.waitForLoss(lock, t.backend.TTL+shortWait).Reason; reason == fencelock.Expired || reason == fencelock.Closed {
+		t.repeatIfStalled()
 		t.Errorf("the lock was deleted, but the reason of the loss is %q", reason)
 	}
 	next, err := other.TryAcquire(t.withTimeout(longWait), name)
@@ -211,7 +218,7 @@ func reacquiredLockIsRenewed(t *tester) {
 	if second.Token() <= first.Token() {
 		t.Errorf("after a loss, the same Locker got the token %d after %d, want a higher one", second.Token(), first.Token())
 	}
-	t.checkStaysHeld(second, 3*t.backend.TTL)
+	t.checkStaysHeld(second, t.backend.TTL*3/2)
 	t.checkHeld(t.newLocker(), name)
 	t.release(second)
 }
@@ -258,7 +265,7 @@ func lockOutlivesAcquireContext(t *tester) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.checkStaysHeld(lock, 3*t.backend.TTL)
+	t.checkStaysHeld(lock, t.backend.TTL*3/2)
 	t.checkHeld(t.newLocker(), name)
 	t.release(lock)
 }

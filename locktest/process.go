@@ -1,6 +1,7 @@
 package locktest
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -21,7 +22,10 @@ func lockOfDeadHolderExpires(t *tester) {
 		l, link := t.newLockerWithLink(t.shortTTL())
 		token, die = t.acquire(l, name).Token(), link.BlackHole
 	}
-	t.checkHeld(other, name)
+	if _, err := other.TryAcquire(t.withTimeout(longWait), name); !errors.Is(err, fencelock.ErrHeld) {
+		t.repeatIfStalled()
+		t.Fatalf("TryAcquire while another process holds the lock: %v, want ErrHeld", err)
+	}
 	result := make(chan acquireResult, 1)
 	go func() {
 		lock, err := acquireAndCheck(other, name)
@@ -34,7 +38,7 @@ func lockOfDeadHolderExpires(t *tester) {
 	if next.err != nil {
 		t.Fatal(next.err)
 	}
-	if waited := time.Since(start); waited > t.backend.TTL+shortWait {
+	if waited := t.since(start); waited > t.backend.TTL+shortWait {
 		t.Errorf("the next holder got the lock %v after the death of the last one, although the TTL is %v", waited, t.backend.TTL)
 	}
 	if next.lock.Token() <= token {
@@ -85,21 +89,20 @@ func fairWithoutPasses(t *tester) { checkFairness(t, 0) }
 // short contest may look unfair. Then a longer one follows, and we add up the counts of
 // all contests: chance evens out, but a preference for one process does not.
 func checkFairness(t *tester, passes int) {
-	duration, sums := time.Second/2, make([]int64, 4)
-	t.retry(func() error {
-		duration *= 2
+	sums := make([]int64, 4)
+	for _, duration := range []time.Duration{time.Second, 2 * time.Second, 4 * time.Second} {
 		counts := runContest(t, len(sums), workerTask{
 			Name: t.newName(), TTL: longTTL, Goroutines: 10, Passes: passes, Duration: duration,
 		})
 		for i, n := range counts {
 			sums[i] += n
 		}
-		if least := slices.Min(sums); least == 0 || slices.Max(sums) > 2*least {
-			return fmt.Errorf("the processes got the lock %v times; none should get it more than twice as often as another", sums)
+		if least := slices.Min(sums); least > 0 && slices.Max(sums) <= 2*least {
+			t.Logf("the processes got the lock %v times", sums)
+			return
 		}
-		t.Logf("the processes got the lock %v times", sums)
-		return nil
-	})
+	}
+	t.Errorf("the processes got the lock %v times; none should get it more than twice as often as another", sums)
 }
 
 // runContest lets several processes compete for a lock. It returns how often each of

@@ -56,7 +56,7 @@ func interruptedReleaseCanBeRepeated(t *tester) {
 		if err == nil || errors.Is(err, fencelock.ErrLost) || errors.Is(err, fencelock.ErrHeld) {
 			t.Errorf("Release after Link.%s: %v, want the error of the context or of the client", outage, err)
 		}
-		if took := time.Since(start); took > timeout+time.Second {
+		if took := t.since(start); took > timeout+time.Second {
 			t.Errorf("Release after Link.%s returned after %v, although its context ended after %v", outage, took, timeout)
 		}
 		t.checkHeld(other, name)
@@ -98,8 +98,8 @@ func noRenewalAfterRelease(t *tester) {
 	if t.backend.Commands == nil {
 		t.Skip("NOT TESTED: set Backend.Commands to run this case")
 	}
-	ttl := 3 * t.backend.TTL // short enough for a renewal to be due while we watch
-	l, names := t.newLocker(fencelock.TTL(ttl)), t.newNamesUpTo(20)
+	ttl := 2 * t.backend.TTL // short enough for a renewal to be due while we watch
+	l, names := t.newLocker(t.ttl(ttl)), t.newNamesUpTo(20)
 	t.forEach(names, len(names), func(name string) error {
 		for range t.rounds(500) {
 			lock, err := acquireAndCheck(l, name)
@@ -118,7 +118,7 @@ func noRenewalAfterRelease(t *tester) {
 		if n := t.backend.Commands(t); n != count {
 			count, lastChange = n, time.Now()
 		}
-		return time.Since(lastChange) > ttl/30
+		return t.since(lastChange) > ttl/20
 	})
 	<-time.After(ttl / 2) // longer than the time between two renewals
 	if n := t.backend.Commands(t); n != count {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -98,6 +98,7 @@ func failedAcquireLeavesNothing(t *tester) {
 // A Locker that nobody uses keeps nothing on the server, and no goroutines in this
 // process. It works again when it is needed.
 func idleLockerKeepsNothing(t *tester) {
+	goroutines := t.countGoroutines()
 	l, other := t.newLocker(t.shortTTL()), t.newLocker(t.shortTTL())
 	holdAndWait := func() {
 		names := t.newNamesUpTo(20)
@@ -119,12 +120,15 @@ func idleLockerKeepsNothing(t *tester) {
 		}
 		running.Wait()
 	}
-	before := runtime.NumGoroutine()
-	for range 2 {
+	before := goroutines()
+	for round := range 2 {
 		holdAndWait()
+		if round > 0 && testing.Short() {
+			break // they work again; waiting for them to be idle once more is left to the long run
+		}
 		t.waitUntilServerIsEmpty("while all Lockers are idle")
 		t.waitUntil("no more goroutines than at the beginning", t.backend.TTL+shortWait, func() bool {
-			return runtime.NumGoroutine() <= before+4 // a client may need a few for its connections
+			return goroutines() <= before+4 // a client may need a few for its connections
 		})
 	}
 }
@@ -132,9 +136,13 @@ func idleLockerKeepsNothing(t *tester) {
 // One Locker can hold thousands of locks without needing a goroutine for each, and
 // releases them all.
 func manyNamesAtOnce(t *tester) {
+	goroutines := t.countGoroutines()
 	l, count, goroutinesPerLock := t.newLocker(), 10_000, 0
 	if t.backend.Session { // each lock has a connection, which needs goroutines
 		count, goroutinesPerLock = 1000, 4
+	}
+	if testing.Short() {
+		count /= 2
 	}
 	names := t.newNames(t.rounds(count))
 	locks := t.acquireAll(l, names)
@@ -144,7 +152,7 @@ func manyNamesAtOnce(t *tester) {
 		}
 	}
 	limit := goroutinesPerLock*len(names) + len(names)/10 + 200
-	if n := runtime.NumGoroutine(); n > limit {
+	if n := goroutines(); n > limit {
 		t.Errorf("%d locks need %d goroutines, want at most %d", len(names), n, limit)
 	}
 	t.forEach(names, t.concurrency(), func(name string) error { return locks[name].Release(context.Background()) })

@@ -12,18 +12,10 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// share returns a shared lock. If the backend has none, share checks that it says so,
-// and ends the case.
+// share returns a shared lock, or ends the case.
 func (t *tester) share(l Locker, name string, opts ...fencelock.Option) fencelock.Lock {
 	t.Helper()
-	lock, err := acquireAndCheck(l, name, append(opts, fencelock.Shared())...)
-	if t.refuses(err, "Shared", name) {
-		t.Skip("the backend refuses the option Shared, as it should if it has no shared locks")
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return lock
+	return t.acquire(l, name, append(opts, fencelock.Shared())...)
 }
 
 // checkTokens checks that the second lock has the same token as the first, or a higher
@@ -41,6 +33,7 @@ func (t *tester) checkTokens(first, second fencelock.Lock, same bool) {
 // A name has any number of shared locks or one exclusive lock. Those who share it have
 // the same token. All others get higher ones, one after the other.
 func sharedLocksExcludeExclusiveOnes(t *tester) {
+	t.requireShared()
 	l, other, name := t.newLocker(), t.newLocker(), t.newName()
 	a := t.share(l, name)
 	b, c := t.share(l, name), t.share(other, name)
@@ -84,6 +77,7 @@ func sharedLocksExcludeExclusiveOnes(t *tester) {
 // If somebody waits for the exclusive lock, later shared ones have to wait. Otherwise it
 // might never be free.
 func sharedLocksWaitBehindExclusiveWaiter(t *tester) {
+	t.requireShared()
 	l, writer, late, name := t.newLocker(), t.newLocker(), t.newLocker(), t.newName()
 	early := t.share(l, name)
 	exclusive := t.acquireInBackground(t.withTimeout(longWait), writer, name)
@@ -138,6 +132,7 @@ func sharedLocksWaitBehindExclusiveWaiter(t *tester) {
 // If the one who waits for the exclusive lock gives up, those who wait behind it share the
 // lock within about a second.
 func sharedLocksFollowWhenExclusiveWaiterGivesUp(t *tester) {
+	t.requireShared()
 	l, writer, late, name := t.newLocker(), t.newLocker(), t.newLocker(), t.newName()
 	early := t.share(l, name)
 	ctx, giveUp := context.WithCancel(t.withTimeout(longWait))
@@ -172,6 +167,7 @@ func sharedLocksFollowWhenExclusiveWaiterGivesUp(t *tester) {
 // A process that has died while it was waiting for the exclusive lock must not keep out
 // those who want to share it.
 func deadWaiterKeepsNobodyOut(t *tester) {
+	t.requireShared()
 	l, link := t.newLockerWithLink(t.shortTTL())
 	holder, late, name := t.newLocker(), t.newLocker(), t.newName()
 	lock := t.share(holder, name)
@@ -196,6 +192,7 @@ func deadWaiterKeepsNobodyOut(t *tester) {
 // Each shared lock has its own TTL. If one of the holders has died, the renewals of the
 // others do not keep its lock alive, and its loss does not end theirs.
 func sharedLocksExpireOneByOne(t *tester) {
+	t.requireShared()
 	l, link := t.newLockerWithLink(t.shortTTL())
 	other, name := t.newLocker(t.shortTTL()), t.newName()
 	alive := t.share(other, name)
@@ -204,6 +201,7 @@ func sharedLocksExpireOneByOne(t *tester) {
 	t.waitForLoss(dead, t.backend.TTL+shortWait)
 	t.checkStaysHeld(alive, t.backend.TTL)
 	t.waitUntil("one shared lock is left", longWait, func() bool { return t.status(other, name).Shared == 1 })
+	t.checkStaysHeld(alive, 0)
 	t.checkHeld(other, name)
 	t.release(alive)
 	t.checkFree(other, name)
@@ -216,6 +214,7 @@ func sharedLocksExpireOneByOne(t *tester) {
 // Break ends all shared locks, and those who share the lock afterwards get a higher token.
 // Otherwise a fence would admit the late writes of the former ones.
 func breakEndsAllSharedLocks(t *tester) {
+	t.requireShared()
 	l, other, name := t.newLocker(t.shortTTL()), t.newLocker(t.shortTTL()), t.newName()
 	a, b := t.share(l, name), t.share(other, name)
 	t.breakLock(l, name, a.Token())
@@ -237,6 +236,7 @@ func breakEndsAllSharedLocks(t *tester) {
 // If the storage has seen the present shared token, that token is still good: those who
 // ask for it with MinToken must not shut the others out.
 func sharedTokenSatisfiesEqualMinToken(t *tester) {
+	t.requireShared()
 	l, other, name := t.newLocker(), t.newLocker(), t.newName()
 	a := t.share(l, name)
 	b := t.share(other, name, fencelock.MinToken(a.Token()))
@@ -258,6 +258,7 @@ func sharedTokenSatisfiesEqualMinToken(t *tester) {
 
 // Many processes share a lock, want it alone or give up, all at random.
 func sharedAndExclusiveLocksMix(t *tester) {
+	t.requireShared()
 	name := t.newName()
 	t.release(t.share(t.newLocker(), name))
 	lockers := []Locker{t.newLocker(), t.newLocker(), t.newLocker(), t.newLocker()}

@@ -30,11 +30,18 @@ const (
 	longTTL = time.Minute
 )
 
-// tester is the testing.TB of a test case. It adds the backend under test and
+// tester is the testing.TB of one run of a case. It adds the backend under test and
 // helpers that many cases need.
 type tester struct {
-	*recorder
+	*testing.T
 	backend Backend
+	stalls  *stallDetector
+	began   time.Time
+
+	mu          sync.Mutex
+	shortestTTL time.Duration // of all Lockers of this run
+	cleanups    []func()
+	muted       bool
 }
 
 // Every name contains runID, so the suite can run several times on one server.
@@ -122,7 +129,15 @@ func withLongTTL(opts []fencelock.Option) []fencelock.Option {
 
 // shortTTL is for Lockers whose locks have to expire or to be renewed during the
 // case. Others should not use it: on a busy machine, a renewal may come too late.
-func (t *tester) shortTTL() fencelock.Option { return fencelock.TTL(t.backend.TTL) }
+func (t *tester) shortTTL() fencelock.Option { return t.ttl(t.backend.TTL) }
+
+// ttl returns the option TTL, and remembers the shortest one for [tester.repeatIfStalled].
+func (t *tester) ttl(d time.Duration) fencelock.Option {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.shortestTTL = min(t.shortestTTL, d)
+	return fencelock.TTL(d)
+}
 
 func (t *tester) closeAtEnd(l Locker) Locker {
 	t.Cleanup(func() {
@@ -238,10 +253,12 @@ func (t *tester) checkStaysHeld(lock fencelock.Lock, d time.Duration) {
 	t.Helper()
 	select {
 	case <-lock.Lost():
+		t.repeatIfStalled()
 		t.Fatalf("the lock on %.60q was lost: %v", lock.Name(), lock.Err())
 	case <-time.After(d):
 	}
 	if err := lock.Err(); err != nil {
+		t.repeatIfStalled()
 		t.Fatalf("the lock on %.60q should be held, but Err() = %v", lock.Name(), err)
 	}
 }
@@ -275,10 +292,10 @@ func (t *tester) waitForLoss(lock fencelock.Lock, limit time.Duration) *fenceloc
 // waitUntil polls until condition is true. what describes the condition.
 func (t *tester) waitUntil(what string, limit time.Duration, condition func() bool) {
 	t.Helper()
-	ticker := time.NewTicker(5 * time.Millisecond)
+	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
-	for end := time.Now().Add(limit); !condition(); <-ticker.C {
-		if time.Now().After(end) {
+	for start := time.Now(); !condition(); <-ticker.C {
+		if t.since(start) > limit {
 			t.Fatalf("waited for %v, but this did not become true: %s", limit, what)
 		}
 	}
@@ -316,20 +333,4 @@ func forEach(names []string, limit int, f func(name string) error) error {
 		errs = append(errs[:3], fmt.Errorf("and %d more errors", n-3))
 	}
 	return errors.Join(errs...)
-}
-
-// retry calls f up to three times and fails if it never succeeds. Use it for
-// measurements that a busy machine can spoil.
-func (t *tester) retry(f func() error) {
-	t.Helper()
-	for attempt := 1; ; attempt++ {
-		err := f()
-		switch {
-		case err == nil:
-			return
-		case attempt == 3:
-			t.Fatalf("failed three times, last with: %v", err)
-		}
-		t.Logf("trying again after this failure: %v", err)
-	}
 }

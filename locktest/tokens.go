@@ -82,6 +82,31 @@ func tokensRise(t *tester) {
 	}
 }
 
+// Processes that ask for a name at the same moment exclude each other, even if the server has no
+// record of that name yet.
+func newNamesHaveOneHolder(t *tester) {
+	lockers := []Locker{t.newLocker(), t.newLocker(), t.newLocker()}
+	t.forEach(t.newNamesUpTo(20), 5, func(name string) error {
+		var started, holders atomic.Int32
+		var last atomic.Int64
+		return forEach(make([]string, len(lockers)), len(lockers), func(string) error {
+			lock, err := acquireAndCheck(lockers[started.Add(1)-1], name)
+			if err != nil {
+				return err
+			}
+			if n := holders.Add(1); n > 1 {
+				return fmt.Errorf("%d processes hold the lock on the new name %q", n, name)
+			}
+			if before := fencelock.Token(last.Swap(int64(lock.Token()))); lock.Token() <= before {
+				return fmt.Errorf("a holder of the new name %q got the token %d after %d, want a higher one", name, lock.Token(), before)
+			}
+			<-time.After(5 * time.Millisecond) // work
+			holders.Add(-1)
+			return lock.Release(context.Background())
+		})
+	})
+}
+
 // Two calls of Acquire are two different owners, even in the same process. In some
 // libraries the owner is the machine, so two processes on it can hold the same lock
 // (ShedLock#317).
@@ -299,8 +324,8 @@ func processesTakeTurns(t *tester) {
 			t.Error(err)
 			return
 		}
-		if waited := time.Since(start); waited > time.Second {
-			t.Errorf("another process waited %v for the lock, want at most 1s", waited)
+		if waited := t.since(start); waited > shortWait {
+			t.Errorf("another process waited %v for the lock, want at most %v", waited, shortWait)
 		}
 		t.release(lock)
 		<-time.After(20 * time.Millisecond)

@@ -20,22 +20,14 @@ func TestMain(m *testing.M) {
 // has its own server in memory, so they do not share any locks. These tests check
 // only how the suite talks to its processes.
 func newWorkerTester(t *testing.T) *tester {
-	rec := &recorder{TB: t}
-	t.Cleanup(func() {
-		rec.runCleanups()
-		for _, failure := range rec.failures {
-			t.Error(failure)
-		}
-	})
-	return &tester{
-		recorder: rec,
-		backend:  Backend{Worker: func(testing.TB) *exec.Cmd { return Self("ANY=thing") }},
-	}
+	run := &tester{T: t, backend: Backend{Worker: func(testing.TB) *exec.Cmd { return Self("ANY=thing") }}}
+	t.Cleanup(run.runCleanups)
+	return run
 }
 
 func TestWorkersCompete(t *testing.T) {
 	counts := runContest(newWorkerTester(t), 3, workerTask{
-		Name: "n", TTL: longTTL, Goroutines: 4, Duration: 100 * time.Millisecond,
+		Name: "n", TTL: longTTL, Goroutines: 4, Duration: 500 * time.Millisecond,
 	})
 	if len(counts) != 3 {
 		t.Fatalf("got the results of %d processes, want 3: %v", len(counts), counts)

@@ -13,6 +13,14 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestConformance(t *testing.T) {
+	locktest.RunSynctest(t, func(*testing.T) locktest.Backend { return newBackend(NewServer(), New) })
+}
+
+// This run adds the cases that need real time, and shows that no case depends on a bubble.
+func TestConformanceInRealTime(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	locktest.Run(t, newBackend(NewServer(), New))
 }
 
@@ -47,6 +55,7 @@ func newBackend(s *Server, newLocker func(*Server, ...fencelock.Option) (*Locker
 		Residue:  func(testing.TB) []string { return s.namesInUse() },
 		Commands: func(testing.TB) int { return s.handledRequests() },
 		Queues:   true,
+		Features: locktest.MinHold | locktest.Holder | locktest.Shared,
 	}
 }
 

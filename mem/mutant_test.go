@@ -118,6 +118,16 @@ var mutants = []struct {
 	mustFail  string // names of the cases, separated by spaces
 	installIn func(m *mutantDriver, d *driver)
 }{
+	{rareGrant, "EachAcquireGetsHigherToken", func(m *mutantDriver, d *driver) {
+		m.try = func(ctx context.Context, r lease.Request) (lease.Grant, error) {
+			g, err := d.Try(ctx, r)
+			if errors.Is(err, fencelock.ErrHeld) && refusals.Add(1)%20 == 1 {
+				d.server.Expire(r.Key)
+				return d.Try(ctx, r)
+			}
+			return g, err
+		}
+	}},
 	{"waiters of older processes are served first", "FairWithPasses FairWithoutPasses", func(m *mutantDriver, d *driver) {
 		rank := processRanks.last.Add(1)
 		m.queue = func(ctx context.Context, r lease.Request) (lease.Grant, error) {
@@ -290,7 +300,7 @@ var mutants = []struct {
 			return d.Release(ctx, r, g)
 		}
 	}},
-	{"Try takes the lock from its holder", "TryAcquireReturnsErrHeld EachAcquireGetsHigherToken NamesAreIndependent SharedAndExclusiveLocksMix", func(m *mutantDriver, d *driver) {
+	{"Try takes the lock from its holder", "TryAcquireReturnsErrHeld EachAcquireGetsHigherToken NamesAreIndependent SharedAndExclusiveLocksMix NewNamesHaveOneHolder WaiterGetsReleasedLock", func(m *mutantDriver, d *driver) {
 		m.try = func(ctx context.Context, r lease.Request) (lease.Grant, error) {
 			d.server.Expire(r.Key)
 			return d.Try(ctx, r)
@@ -425,6 +435,11 @@ var mutants = []struct {
 	}},
 }
 
+// rareGrant is a fault that a second run of the case would not show.
+const rareGrant = "one refusal in twenty becomes a grant"
+
+var refusals atomic.Int64 // of all Lockers
+
 // processRanks remembers which process made an attempt. A lower number means an older
 // process.
 var processRanks struct {
@@ -459,46 +474,31 @@ func TestMutant(t *testing.T) {
 	}
 }
 
-var runMutantsOnce sync.Once // the result would not change with -count=2
-
 func TestMutants(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make test-long runs it")
-	}
-	runMutantsOnce.Do(func() {
-		slots := make(chan struct{}, 6)
-		var running sync.WaitGroup
-		for _, mutant := range mutants {
-			slots <- struct{}{}
-			running.Go(func() {
-				defer func() { <-slots }()
-				t.Run(mutant.fault, func(t *testing.T) { checkMutantIsFound(t, mutant.fault, strings.Fields(mutant.mustFail)) })
-			})
+	slots := make(chan struct{}, 6)
+	var running sync.WaitGroup
+	for _, mutant := range mutants {
+		if testing.Short() && mutant.fault != rareGrant {
+			continue
 		}
-		running.Wait()
-	})
-}
-
-// checkMutantIsFound checks that every one of the cases fails for the mutant. Some
-// cases find a fault only with a little luck, so they get three chances.
-func checkMutantIsFound(t *testing.T, fault string, cases []string) {
-	for n := 1; len(cases) > 0; n++ {
-		output := runMutant(t, fault, cases)
-		cases = slices.DeleteFunc(cases, func(name string) bool {
-			return strings.Contains(output, "--- FAIL: TestMutant/"+name+" ")
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			t.Run(mutant.fault, func(t *testing.T) { checkMutantIsFound(t, mutant.fault, strings.Fields(mutant.mustFail)) })
 		})
-		if n == 3 && len(cases) > 0 {
-			t.Fatalf("the cases %q of package locktest passed, but must fail for this fault:\n%s", cases, output)
-		}
 	}
+	running.Wait()
 }
 
-// runMutant runs some cases on a mutant and returns the output of the test.
-func runMutant(t *testing.T, fault string, cases []string) string {
+// checkMutantIsFound checks that every one of the cases fails for the mutant. It runs them once,
+// with the settings that users of the suite have.
+func checkMutantIsFound(t *testing.T, fault string, cases []string) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMutant$/^("+strings.Join(cases, "|")+")$")
-	// In a soak test, the suite does not repeat a failed case because others ran beside
-	// it. That saves time here.
-	cmd.Env = append(os.Environ(), mutantEnv+"="+fault, "FENCELOCK_TEST_SOAK=1")
+	cmd.Env = append(os.Environ(), mutantEnv+"="+fault)
 	output, _ := cmd.CombinedOutput() // fails, as it should
-	return string(output)
+	for _, name := range cases {
+		if !strings.Contains(string(output), "--- FAIL: TestMutant/"+name+" ") {
+			t.Errorf("the case %s of package locktest passed, but must fail for this fault:\n%s", name, output)
+		}
+	}
 }
