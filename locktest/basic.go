@@ -68,6 +68,21 @@ func tryAcquireReturnsErrHeld(t *tester) {
 	}
 }
 
+// TryAcquire accepts the option Wait, so that one list of options serves both calls. It does not wait.
+func tryAcquireIgnoresWait(t *tester) {
+	l, other, name := t.newLocker(), t.newLocker(), t.newName()
+	wait := fencelock.Wait(time.Hour)
+	lock, err := l.TryAcquire(t.withTimeout(longWait), name, wait)
+	if err != nil {
+		t.Fatalf("TryAcquire with Wait, of a free lock: %v", err)
+	}
+	ctx := t.withTimeout(longWait)
+	if _, err = other.TryAcquire(ctx, name, wait); !errors.Is(err, fencelock.ErrHeld) || ctx.Err() != nil {
+		t.Errorf("TryAcquire with Wait, of a lock that is held: %v, want ErrHeld at once", err)
+	}
+	t.release(lock)
+}
+
 // A process that waits for a lock gets it when the holder releases it, and not before.
 func waiterGetsReleasedLock(t *tester) {
 	l, other, name := t.newLocker(), t.newLocker(), t.newName()

@@ -75,6 +75,7 @@ var waitingCases = []testCase{
 	{name: "BreakEndsOnlyOneLease", run: breakEndsOnlyOneLease, scope: ScopeDriver},
 	{name: "LockDescribesItself", run: lockDescribesItself, scope: ScopeAll},
 	{name: "TryAcquireReturnsErrHeld", run: tryAcquireReturnsErrHeld, scope: ScopeCore},
+	{name: "TryAcquireIgnoresWait", run: tryAcquireIgnoresWait, scope: ScopeAll},
 	{name: "WaiterGetsReleasedLock", run: waiterGetsReleasedLock, scope: ScopeCore},
 	{name: "WaitOptionLimitsWaiting", run: waitOptionLimitsWaiting, scope: ScopeDriver},
 	{name: "EndedContextAcquiresNothing", run: endedContextAcquiresNothing, scope: ScopeAll},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/locktest"
 )
 
@@ -461,7 +462,7 @@ func TestMutant(t *testing.T) {
 			if err != nil {
 				return nil, err
 			}
-			settings, err := lease.Settings("mem", append([]fencelock.Option{fencelock.Prefix("")}, opts...))
+			settings, err := lease.Options("mem.New", option.ForLocker, append([]fencelock.Option{fencelock.Prefix("")}, opts...))
 			if err != nil {
 				return nil, err
 			}
