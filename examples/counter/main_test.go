@@ -1,0 +1,21 @@
+package main
+
+import (
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+func TestNoAdditionIsLost(t *testing.T) {
+	server := testserver.StartRedis(t)
+	t.Setenv("REDIS_ADDR", server.Addr())
+	var machines sync.WaitGroup
+	for range 20 {
+		machines.Go(main)
+	}
+	machines.Wait()
+	require.Equal(t, "20", server.Do("GET", "{counter}:value"))
+}
