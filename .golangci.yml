@@ -1,5 +1,4 @@
-# What .ci/run checks (gofmt, vet, staticcheck) and a little more, for editors
-# and for those who have golangci-lint 2 installed.
+# make golangci-lint runs these checks on new code, tests included.
 version: "2"
 linters:
   default: standard
@@ -17,6 +16,9 @@ linters:
     errcheck:
       exclude-functions:
         - (io.Closer).Close
+    govet:
+      enable:
+        - shadow # a shadowed err can drop an error that guards data
     revive:
       rules:
         - name: exported # every exported name has its contract
@@ -30,6 +32,9 @@ linters:
     rules:
       - path: _test\.go
         linters: [errcheck, revive]
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
 formatters:
   enable:
     - gofmt

@@ -1,46 +1,51 @@
 # The root module and the nested modules.
-MODULES := . $(patsubst ./%/go.mod,%,$(shell find . -mindepth 2 -name go.mod -not -path './.cache/*' -not -path './internal/testserver/*' | sort))
+MODULES := . $(patsubst ./%/go.mod,%,$(shell find . -mindepth 2 -name go.mod -not -path './.*' -not -path './internal/testserver/*' -not -path '*/testdata/*' | sort))
 
 # This module only builds the etcd server for the tests.
 SERVERS := internal/testserver/etcd
 
+# These modules take minutes to compile. Only make test-long tests them. golangci-lint checks
+# them, with its own vet and staticcheck.
+HEAVY :=
+LIGHT := $(filter-out $(HEAVY),$(MODULES))
+
 # staticcheck must support our version of Go, so update both together.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
+
+# golangci-lint checks the code that is newer than this commit.
+LINT_SINCE := 6220475
+
+# Where scripts/conda and go install put the programs that the checks need.
+BIN := $(CURDIR)/.cache/bin
+export PATH := $(PATH):$(BIN)
+
+# In CI, a missing server is a failure. Elsewhere its tests are left out, and named at the end.
+ifdef CI
+export FENCELOCK_TEST_REQUIRE = 1
+endif
+
+# By default, every process with the race detector sleeps for a second before it exits.
+export GORACE = atexit_sleep_ms=100
 
 # $(call each,COMMAND[,MODULES]) runs COMMAND for every module m, all of them even if one fails.
 each = @failed=0; for m in $(or $(2),$(MODULES)); do $(1) || failed=1; done; exit $$failed
 
-# make test runs all tests with -short: tests that take long are skipped, and others repeat
-# their steps less often. make test-long runs them without -short. Both use the race
-# detector and real servers, and a missing server is a failure.
-#
-# Tests wait most of the time, so make runs several of these groups at the same time, the
-# longest first. Each package is reported as soon as it has finished. "make test-pg" runs one
-# group.
-BACKENDS := pg mysql etcd zk redis redlock
-GROUPS := $(addprefix test-,root $(BACKENDS) $(filter-out .,$(MODULES)))
-GOTEST = test -race -count=1 -vet=off -p 1 -timeout 30m $(TESTFLAGS)
-test test-long $(GROUPS): export FENCELOCK_TEST_REQUIRE = 1
-# By default, every process with the race detector sleeps for a second before it exits.
-test test-long $(GROUPS): export GORACE = atexit_sleep_ms=100
+# $(call test,JOBS,MODULES,FLAGS) tests JOBS packages at a time. Tests wait most of the time, so
+# that is more than there are processors.
+test = @go run ./internal/testrun -j $(1) $(2) -- -count=1 -vet=off -timeout 30m $(3) $(TESTFLAGS)
 
-.PHONY: test test-long $(GROUPS)
-test: servers vet
-	@$(MAKE) --no-print-directory -k -j3 $(GROUPS) TESTFLAGS=-short
+# With -short, tests that take long are skipped, and large tables run a sample.
+.PHONY: test test-race test-long
+test: servers
+	$(call test,4,$(SERVERS) $(LIGHT),-short)
 
-test-long: servers
-	@$(MAKE) --no-print-directory -k -j2 $(GROUPS) TESTFLAGS=
-	@$(MAKE) --no-print-directory test-newest
-	@scripts/test-release
+test-race: servers
+	$(call test,3,$(LIGHT),-short -race)
 
-$(BACKENDS:%=test-%): test-%:
-	@go $(GOTEST) ./$*
-
-test-root:
-	@go $(GOTEST) $$(go list ./... | grep -vxF "$$(go list $(BACKENDS:%=./%))")
-
-$(patsubst %,test-%,$(filter-out .,$(MODULES))): test-%:
-	@go -C $* $(GOTEST) ./...
+# Everything else, including the torture runs and the sabotage. Needs micromamba.
+test-long: servers conda-servers
+	$(call test,2,$(MODULES),-race)
+	@$(MAKE) --no-print-directory fuzz test-other-servers test-newest test-release
 
 # The conformance suites with the newest version of each client; go.mod names the oldest.
 .PHONY: test-newest
@@ -51,9 +56,13 @@ test-newest: servers
 # The oldest and the newest servers, MySQL and Valkey. Needs micromamba.
 .PHONY: test-other-servers
 test-other-servers: export FENCELOCK_TEST_REQUIRE = 1
-test-other-servers: export GORACE = atexit_sleep_ms=100
 test-other-servers: servers
 	@scripts/test-other-servers -short
+
+# Installs each published module of the last commit, as a user would.
+.PHONY: test-release
+test-release:
+	@scripts/test-release
 
 # Looks for rare faults: runs the tests twenty times, without -short and with more repetitions.
 .PHONY: soak
@@ -94,24 +103,39 @@ fuzz:
 coupon:
 	go -C examples run ./coupon $(ARGS)
 
-.PHONY: lint fmt tidy vet staticcheck
-lint: fmt tidy vet staticcheck
+.PHONY: lint fmt tidy vet staticcheck golangci-lint api cross
+lint: fmt tidy vet staticcheck golangci-lint api cross
 
 fmt:
-	@unformatted=$$(gofmt -l .) && [ -z "$$unformatted" ] || { echo "run gofmt -w on:"; echo "$$unformatted"; exit 1; }
+	@unformatted=$$(git ls-files -co --exclude-standard '*.go' | xargs gofmt -l) && [ -z "$$unformatted" ] || { echo "run gofmt -w on:"; echo "$$unformatted"; exit 1; }
 
 tidy:
 	$(call each,go -C $$m mod tidy -diff,$(MODULES) $(SERVERS))
 
 vet:
-	$(call each,go -C $$m vet -race ./...)
+	$(call each,go -C $$m vet ./...,$(LIGHT))
 
-# staticcheck uses -race, as the tests do, so that both share the build cache.
 staticcheck:
-	@GOBIN=$(CURDIR)/.cache/bin go install $(STATICCHECK)
-	$(call each,(cd $$m && GOFLAGS=-race $(CURDIR)/.cache/bin/staticcheck ./...))
+	@GOBIN=$(BIN) go install $(STATICCHECK)
+	$(call each,(cd $$m && $(BIN)/staticcheck ./...),$(LIGHT))
 
-# Installs what the tests start and this machine lacks.
-.PHONY: servers
+golangci-lint:
+	@scripts/conda golangci-lint
+	$(call each,(cd $$m && $(BIN)/golangci-lint run --show-stats=false --new-from-rev=$(LINT_SINCE) ./...))
+
+# Fails if an exported name has changed in a way that breaks programs written for a release.
+api:
+	@scripts/check-api
+
+# The library and the command must build for other systems, too.
+cross:
+	@for os in windows darwin; do GOOS=$$os go build $$(go list ./... | grep -v /internal/) || exit 1; done
+
+# As root on Debian or Ubuntu, installs the servers that this machine lacks.
+.PHONY: servers conda-servers
 servers:
 	@scripts/servers
+
+# The servers that Debian does not have. Needs micromamba.
+conda-servers:
+	@scripts/conda kube-apiserver weed

@@ -11,8 +11,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
+          fetch-depth: 0 # the linter and the API check compare with released commits
+      - uses: ./.github/actions/setup
       - run: .ci/run

@@ -16,24 +16,20 @@ jobs:
         backend: [redis, redlock, pg-lease, pg-advisory, mysql-lease, etcd, zk]
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
+      - uses: ./.github/actions/setup
       - run: make torture SEED=${{ github.run_number }} BACKEND=${{ matrix.backend }} DURATION=90s
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
           name: torture-${{ matrix.backend }}
           path: /tmp/fencelock-torture-*
-  guards:
+  # The long tests, with sabotage, other servers, the newest clients and the released commits.
+  long:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
-      - run: make torture-mustfail
-      - run: make fuzz FUZZTIME=1m
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: make test-long FUZZTIME=1m

@@ -1,0 +1,36 @@
+// Command testrun runs the tests of several modules, for the Makefile:
+//
+//	go run ./internal/testrun [-j N] MODULE… -- [FLAG…]
+//
+// The flags are for go test. Plain go test covers one module, prints its results in alphabetical
+// order, and hides why tests were skipped. testrun builds everything first, so that no compiler
+// competes with a test for the processors. Then it starts the slowest packages first, reports each
+// as soon as it ends, and finally lists the servers that were missing.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+)
+
+// progressInterval is the longest time without a line of output.
+const progressInterval = 20 * time.Second
+
+func main() {
+	jobs := flag.Int("j", 4, "how many packages to test at the same time")
+	flag.Parse()
+	modules, flags := flag.Args(), []string(nil)
+	if i := slices.Index(modules, "--"); i >= 0 {
+		modules, flags = modules[:i], modules[i+1:]
+	}
+	if len(modules) == 0 || *jobs < 1 {
+		fmt.Fprintln(os.Stderr, "usage: testrun [-j N] MODULE… -- [FLAG…]")
+		os.Exit(2)
+	}
+	if !run(os.Stdout, modules, flags, *jobs) {
+		os.Exit(1)
+	}
+}
