@@ -21,11 +21,13 @@ import (
 // A job that does not listen is killed, and so is what it has started, even if it
 // ends itself.
 func TestALossEndsTheWholeGroup(t *testing.T) {
+	t.Parallel()
 	for name, text := range map[string]string{
 		"ignores TERM":               `trap '' TERM; echo $$; ` + idle,
 		"child that ignores SIGTERM": `(trap '' TERM; echo $$; ` + idle + `) & wait`,
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			p := somewhere(t)
 			c := p.fence(append([]string{"run", "--ttl", shortTTL, "--grace", "200ms"}, script(text)...)...)
 			var group int
@@ -79,6 +81,7 @@ const cleaner = `(exec 2>/dev/null; trap 'echo told; n=0' TERM; n=-600; echo rea
 
 // TERM ends a shell at once, although the program that it has called still cleans up.
 func TestTheLockIsHeldUntilEverythingHasEndedAfterASignal(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run", "--grace", "1h"}, script(cleaner)...)...)
 	require.Equal(t, "ready", c.line())
@@ -94,8 +97,10 @@ func TestTheLockIsHeldUntilEverythingHasEndedAfterASignal(t *testing.T) {
 }
 
 func TestNothingOutlivesAProgramThatASignalHasEnded(t *testing.T) {
+	t.Parallel()
 	for s, want := range map[syscall.Signal]int{syscall.SIGUSR1: 128 + 10, syscall.SIGTERM: 7} {
 		t.Run(s.String(), func(t *testing.T) {
+			t.Parallel()
 			c := somewhere(t).fence(append([]string{"run", "--grace", "200ms"},
 				script(`trap 'exit 7' TERM; (trap '' TERM USR1; sh -c 'echo $PPID'; exec sleep 60 >/dev/null 2>&1) & wait`)...)...)
 			pid := number(t, c.line())
@@ -108,6 +113,7 @@ func TestNothingOutlivesAProgramThatASignalHasEnded(t *testing.T) {
 }
 
 func TestAProgramThatEndsByItselfCanLeaveADaemon(t *testing.T) {
+	t.Parallel()
 	c := somewhere(t).fence(append([]string{"run"}, script(`sleep 60 >/dev/null 2>&1 & echo $!`)...)...)
 	pid := number(t, c.line())
 	defer syscall.Kill(pid, syscall.SIGKILL)
@@ -118,7 +124,7 @@ func TestAProgramThatEndsByItselfCanLeaveADaemon(t *testing.T) {
 
 // If somebody kills fencelock, nothing must go on without the lock.
 func TestNothingOutlivesAKilledFencelock(t *testing.T) {
-	p := somewhere(t)
+	t.Parallel()
 	for name, text := range map[string]string{
 		"program":         `echo $$; exec sleep 60`,
 		"child":           `sleep 60 & echo $!; wait`,
@@ -126,7 +132,8 @@ func TestNothingOutlivesAKilledFencelock(t *testing.T) {
 		"another session": `setsid sh -c 'echo $$; exec sleep 60' & wait`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := p.fence(append([]string{"run", "--ttl", "1s"}, script(text)...)...)
+			t.Parallel()
+			c := somewhere(t).fence(append([]string{"run"}, script(text)...)...)
 			pid := number(t, c.line())
 			require.True(t, running(pid))
 			c.signal(syscall.SIGKILL)
@@ -137,6 +144,7 @@ func TestNothingOutlivesAKilledFencelock(t *testing.T) {
 
 // The guard is a process of fencelock, too, and somebody may kill it alone.
 func TestNothingOutlivesAKilledGuard(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	self, err := os.Executable()
 	require.NoError(t, err)
@@ -156,6 +164,7 @@ func TestNothingOutlivesAKilledGuard(t *testing.T) {
 
 // A program can leave its group. That does not mean that it may work without the lock.
 func TestALossEndsEverythingThatTheProgramHasStarted(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run", "--ttl", shortTTL}, script(`setsid sh -c 'echo $$; exec sleep 60' & wait`)...)...)
 	pid := number(t, c.line())
@@ -179,16 +188,18 @@ func running(pid int) bool {
 
 // In a container, orphans become children of process 1, which must collect them.
 func TestProcess1(t *testing.T) {
-	p := somewhere(t)
+	t.Parallel()
 	unshare := testserver.Binary(t, "install util-linux", "unshare")
 	for name, options := range map[string][]string{
 		"container":                 {"--pid", "--fork", "--kill-child", "--mount-proc"},
 		"another namespace's /proc": {"--pid", "--fork", "--kill-child"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			if out, err := exec.Command(unshare, append(options, "true")...).CombinedOutput(); err != nil {
 				t.Skipf("this user cannot create a PID namespace: %s", out)
 			}
+			p := somewhere(t)
 			self, err := os.Executable()
 			require.NoError(t, err)
 			start := func(text string, more ...string) *command {
@@ -212,6 +223,7 @@ func TestProcess1(t *testing.T) {
 }
 
 func TestOrphansAreCollected(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run"}, script(`trap 'exit 7' USR1; sh -c 'sleep 0.05 & echo $!'; `+idle)...)...)
 	orphan := c.line()

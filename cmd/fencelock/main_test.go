@@ -6,6 +6,8 @@ import (
 	"bufio"
 	"encoding/json"
 	"errors"
+	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -33,14 +35,38 @@ func TestMain(m *testing.M) {
 		main()
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // under nohup, what is started here would ignore it
+	// The tests mostly wait, so more of them run at once than there are cores. -parallel overrides it.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
 	testserver.Main(m)
 }
 
 // patience is for a busy machine.
 const patience = 30 * time.Second
 
-// shortTTL lets fencelock notice a loss soon. The lock still survives if a busy machine delays a renewal by half a second.
-const shortTTL = "1s"
+// shortTTL lets fencelock notice a loss soon. The lock still survives if a busy machine delays a renewal by two seconds.
+const shortTTL = "3s"
+
+// nobody returns an address that refuses connections. The test owns the port, so no server can take it.
+func nobody(t *testing.T) string {
+	t.Helper()
+	syscall.ForkLock.RLock()
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	syscall.CloseOnExec(fd)
+	syscall.ForkLock.RUnlock()
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = syscall.Close(fd) })
+	require.NoError(t, syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}))
+	bound, err := syscall.Getsockname(fd)
+	require.NoError(t, err)
+	return fmt.Sprintf("127.0.0.1:%d", bound.(*syscall.SockaddrInet4).Port)
+}
+
+// atNobody replaces NOBODY, NOBODY2 and NOBODY3 in a URL by addresses that refuse connections.
+func atNobody(t *testing.T, url string) string {
+	return strings.NewReplacer("NOBODY2", nobody(t), "NOBODY3", nobody(t), "NOBODY", nobody(t)).Replace(url)
+}
 
 // command is a running fencelock.
 type command struct {
@@ -169,6 +195,7 @@ func (p place) status() fencelock.Status {
 func (p place) steal() { p.server.Do("DEL", p.prefix+"x") }
 
 func TestTheJobKnowsItsLock(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run"}, script(`exec 2>/dev/null; trap 'exit 0' USR1; echo "$FENCELOCK_NAME $FENCELOCK_TOKEN"; `+idle)...)...)
 	said := c.line()
@@ -183,6 +210,7 @@ func TestTheJobKnowsItsLock(t *testing.T) {
 }
 
 func TestTheJobsEndIsOurs(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	for text, want := range map[string]int{
 		"exit 0": 0, "exit 1": 1, "exit 75": 75, "exit 255": 255, "kill -KILL $$": 128 + 9, "kill -TERM $$": 128 + 15,
@@ -201,8 +229,10 @@ func TestTheJobsEndIsOurs(t *testing.T) {
 }
 
 func TestSignalsBeforeTheGrant(t *testing.T) {
+	t.Parallel()
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT} {
 		t.Run(s.String(), func(t *testing.T) {
+			t.Parallel()
 			p := somewhere(t)
 			lock := testlock.Acquire(t, p, "x")
 			c := p.fence(append([]string{"run"}, script("echo ran")...)...)
@@ -219,11 +249,13 @@ func TestSignalsBeforeTheGrant(t *testing.T) {
 }
 
 func TestSignalsReachTheJob(t *testing.T) {
+	t.Parallel()
 	for s, name := range map[syscall.Signal]string{
 		syscall.SIGTERM: "TERM", syscall.SIGINT: "INT", syscall.SIGHUP: "HUP", syscall.SIGQUIT: "QUIT", syscall.SIGUSR1: "USR1",
 		syscall.SIGWINCH: "WINCH",
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			p := somewhere(t)
 			c := p.fence(append([]string{"run"}, script(`exec 2>/dev/null; trap 'echo heard; exit 3' `+name+`; echo ready; `+idle)...)...)
 			require.Equal(t, "ready", c.line())
@@ -246,6 +278,7 @@ func TestSignalsReachTheJob(t *testing.T) {
 }
 
 func TestALossEndsTheJob(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run", "--ttl", shortTTL}, script(`exec 2>/dev/null; trap 'echo told; exit 0' TERM; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
@@ -258,6 +291,7 @@ func TestALossEndsTheJob(t *testing.T) {
 
 // A job that is stopped can hear of it.
 func TestALossWakesAStoppedJob(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run", "--ttl", shortTTL, "--grace", "20s"}, script(`trap 'echo told; exit 0' TERM; echo ready; kill -STOP $$`)...)...)
 	require.Equal(t, "ready", c.line())
@@ -269,6 +303,7 @@ func TestALossWakesAStoppedJob(t *testing.T) {
 
 // A lock that was lost just before the job's end was lost all the same.
 func TestALossThatOnlyTheReleaseShows(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run", "--ttl", "1h"}, script(`exec 2>/dev/null; trap 'exit 0' USR1; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
@@ -280,6 +315,7 @@ func TestALossThatOnlyTheReleaseShows(t *testing.T) {
 }
 
 func TestMaxHold(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	var stdout, stderr string
 	// On a busy machine the time can be over before the shell has set its trap.
@@ -295,6 +331,7 @@ func TestMaxHold(t *testing.T) {
 }
 
 func TestHeld(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	testlock.Acquire(t, p, "x")
 	for _, how := range [][]string{{"--try"}, {"--wait", "0s"}, {"--wait", "1s"}} { // long enough for an answer from the server
@@ -307,17 +344,19 @@ func TestHeld(t *testing.T) {
 }
 
 func TestUnreachable(t *testing.T) {
+	t.Parallel()
 	hangs := testserver.StartRedis(t)
 	hangs.Pause()
 	for on, how := range map[string]string{
-		"redis://127.0.0.1:1": "", "postgres://127.0.0.1:1/x": "", "mysql://u@127.0.0.1:1/x": "", "zk://127.0.0.1:1": "",
-		"etcd://127.0.0.1:1": "",
-		"redis+redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3": "", "redis+sentinel://127.0.0.1:1/m": "",
-		"redis+cluster://127.0.0.1:1": "", "redis://" + hangs.Addr(): "200ms",
-		"postgres:///x?host=/no/such/folder": "", "mysql://u:a%3Fb@127.0.0.1:1/x?tls=skip-verify": "",
+		"redis://NOBODY": "", "postgres://NOBODY/x": "", "mysql://u@NOBODY/x": "", "zk://NOBODY": "",
+		"etcd://NOBODY":                          "",
+		"redis+redlock://NOBODY,NOBODY2,NOBODY3": "", "redis+sentinel://NOBODY/m": "",
+		"redis+cluster://NOBODY": "", "redis://" + hangs.Addr(): "200ms",
+		"postgres:///x?host=" + t.TempDir(): "", "mysql://u:a%3Fb@NOBODY/x?tls=skip-verify": "",
 	} {
 		t.Run(on, func(t *testing.T) {
 			t.Parallel()
+			on = atNobody(t, on)
 			args := []string{"run", "--name", "x"}
 			if how != "" {
 				args = append(args, "--wait", how)
@@ -333,6 +372,7 @@ func TestUnreachable(t *testing.T) {
 }
 
 func TestTheEventsInJSON(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.fence(append([]string{"run", "--json", "--ttl", shortTTL}, script(`exec 2>/dev/null; trap 'exit 0' TERM; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
@@ -357,6 +397,7 @@ func TestTheEventsInJSON(t *testing.T) {
 }
 
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	ask := func(args ...string) string {
 		code, stdout, stderr := p.fence(append([]string{"status"}, args...)...).wait()
@@ -383,6 +424,7 @@ func TestStatus(t *testing.T) {
 }
 
 func TestStatusShowsTheHolder(t *testing.T) {
+	t.Parallel()
 	s := fencelock.Status{Held: true, Holder: "web-3 importer[4121]", Waiters: -1}
 	var text, object strings.Builder
 	require.NoError(t, printStatus(&text, false, "x", s))
@@ -393,6 +435,7 @@ func TestStatusShowsTheHolder(t *testing.T) {
 
 // A lock that is another client's, by SET NX PX, has no token to end it by.
 func TestReleaseOfWhatIsNotOurs(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	p.server.Do("SET", p.prefix+"x", "somebody", "NX", "PX", "60000")
 	code, _, stderr := p.fence("release", "--force").wait()

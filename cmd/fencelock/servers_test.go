@@ -14,7 +14,7 @@ import (
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-// servers starts servers of each kind and returns their URL.
+// servers starts servers of each kind and returns their URL. ZooKeeper has TestZooKeeper.
 var servers = map[string]func(t *testing.T) string{
 	"redis": func(t *testing.T) string { return "redis://" + testserver.SharedRedis(t).Addr() },
 	"redis+sentinel": func(t *testing.T) string {
@@ -37,7 +37,6 @@ var servers = map[string]func(t *testing.T) string{
 	"mysql+advisory":    func(t *testing.T) string { return mariaDB(t, "mysql+advisory") },
 	"mysql+row":         func(t *testing.T) string { return mariaDB(t, "mysql+row") },
 	"etcd":              func(t *testing.T) string { return "etcd://" + testserver.SharedEtcd(t).Addr() },
-	"zk":                func(t *testing.T) string { return "zk://" + testserver.SharedZooKeeper(t).Addr() },
 }
 
 func postgres(t *testing.T, scheme string) string {
@@ -52,46 +51,52 @@ func mariaDB(t *testing.T, scheme string) string {
 }
 
 func TestEveryKindOfServer(t *testing.T) {
+	t.Parallel()
 	for kind, start := range servers {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			env, name := []string{"FENCELOCK_ON=" + start(t)}, testserver.Prefix(t)+"x"
-			do := func(want int, args ...string) (stdout string) {
-				code, stdout, stderr := fence(t, env, args...).wait()
-				require.Equal(t, want, code, stderr)
-				return stdout
-			}
-			switch {
-			case kind == "postgres", kind == "mysql":
-				do(exitUnreachable, append([]string{"run", "--name", name}, script("echo ran")...)...) // no tables
-				fallthrough
-			case strings.HasPrefix(kind, "postgres"), strings.HasPrefix(kind, "mysql"):
-				do(0, "migrate")
-			case kind == "redis":
-				do(exitUsage, "migrate")
-			}
-			c := fence(t, env, append([]string{"run", "--name", name, "--ttl", "4s"},
-				script(`exec 2>/dev/null; trap 'exit 5' TERM; echo $FENCELOCK_TOKEN; `+idle)...)...)
-			var token int64
-			require.NoError(t, json.Unmarshal([]byte(c.line()), &token))
-			var s struct {
-				Held  bool
-				Token int64 `json:",string"`
-			}
-			require.NoError(t, json.Unmarshal([]byte(do(0, "status", "--json", "--name", name)), &s))
-			require.True(t, s.Held)
-			require.Positive(t, s.Token)
-			require.LessOrEqual(t, s.Token, token)
-			require.Empty(t, do(exitHeld, append([]string{"run", "--try", "--name", name}, script("echo ran")...)...))
-			if kind == "redis" { // it is the same for all
-				do(exitUsage, "release", "--name", name)
-				require.Contains(t, do(0, "release", "--json", "--force", "--name", name, "--token", fmt.Sprint(s.Token-1)), `"held":true`)
-			}
-			require.Contains(t, do(0, "release", "--json", "--force", "--name", name), `"held":false`)
-			code, _, stderr := c.wait()
-			require.Equal(t, exitLost, code, stderr)
-			require.Contains(t, stderr, "no longer held")
-			require.Contains(t, do(0, "release", "--force", "--name", name), "no") // nobody has it
+			testCommands(t, kind, start(t))
 		})
 	}
+}
+
+// testCommands uses every command on the servers at a URL.
+func testCommands(t *testing.T, kind, on string) {
+	env, name := []string{"FENCELOCK_ON=" + on}, testserver.Prefix(t)+"x"
+	do := func(want int, args ...string) (stdout string) {
+		code, stdout, stderr := fence(t, env, args...).wait()
+		require.Equal(t, want, code, stderr)
+		return stdout
+	}
+	switch {
+	case kind == "postgres", kind == "mysql":
+		do(exitUnreachable, append([]string{"run", "--name", name}, script("echo ran")...)...) // no tables
+		fallthrough
+	case strings.HasPrefix(kind, "postgres"), strings.HasPrefix(kind, "mysql"):
+		do(0, "migrate")
+	case kind == "redis":
+		do(exitUsage, "migrate")
+	}
+	c := fence(t, env, append([]string{"run", "--name", name, "--ttl", "4s"},
+		script(`exec 2>/dev/null; trap 'exit 5' TERM; echo $FENCELOCK_TOKEN; `+idle)...)...)
+	var token int64
+	require.NoError(t, json.Unmarshal([]byte(c.line()), &token))
+	var s struct {
+		Held  bool
+		Token int64 `json:",string"`
+	}
+	require.NoError(t, json.Unmarshal([]byte(do(0, "status", "--json", "--name", name)), &s))
+	require.True(t, s.Held)
+	require.Positive(t, s.Token)
+	require.LessOrEqual(t, s.Token, token)
+	require.Empty(t, do(exitHeld, append([]string{"run", "--try", "--name", name}, script("echo ran")...)...))
+	if kind == "redis" { // it is the same for all
+		do(exitUsage, "release", "--name", name)
+		require.Contains(t, do(0, "release", "--json", "--force", "--name", name, "--token", fmt.Sprint(s.Token-1)), `"held":true`)
+	}
+	require.Contains(t, do(0, "release", "--json", "--force", "--name", name), `"held":false`)
+	code, _, stderr := c.wait()
+	require.Equal(t, exitLost, code, stderr)
+	require.Contains(t, stderr, "no longer held")
+	require.Contains(t, do(0, "release", "--force", "--name", name), "no") // nobody has it
 }

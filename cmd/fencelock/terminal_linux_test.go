@@ -119,6 +119,7 @@ func (c *console) press(keys string) {
 const ctrlC, ctrlZ = "\x03", "\x1a"
 
 func TestAScriptCanReadFromItsTerminalAfterwards(t *testing.T) {
+	t.Parallel()
 	c := somewhere(t).console("-c", `$RUN -- true; echo ready; read answer; echo "got $answer"`)
 	c.see("ready")
 	c.press("yes\n")
@@ -127,6 +128,7 @@ func TestAScriptCanReadFromItsTerminalAfterwards(t *testing.T) {
 
 // As ssh and sudo do.
 func TestAProgramCanAskOnTheTerminal(t *testing.T) {
+	t.Parallel()
 	c := somewhere(t).console("-c", `$RUN -- sh -c 'echo ready; read answer </dev/tty; echo "got $answer"' </dev/null`)
 	c.see("ready")
 	c.press("yes\n")
@@ -135,13 +137,15 @@ func TestAProgramCanAskOnTheTerminal(t *testing.T) {
 
 // As less does.
 func TestTheNextProgramInAPipeCanReadFromTheTerminal(t *testing.T) {
+	t.Parallel()
 	c := somewhere(t).console("-c", `$RUN -- echo text | sh -c 'read line; echo "line: $line"; read answer </dev/tty; echo "got $answer"'`)
 	c.see("line: text")
 	c.press("yes\n")
 	c.see("got yes")
 }
 
-// Many programs take a second Ctrl-C as an order to end at once.
+// Many programs take a second Ctrl-C as an order to end at once. The test is not parallel, because
+// it signals every fencelock below this process.
 func TestCtrlCReachesTheProgramOnce(t *testing.T) {
 	c := somewhere(t).console("-c", `$RUN -- bash -c 'n=0; trap "n=\$((n+1)); echo interrupted" INT; trap "echo \$n times; exit" TERM; echo ready
 		while :; do sleep 0.1; done'; echo "code $?"`)
@@ -159,6 +163,7 @@ func TestCtrlCReachesTheProgramOnce(t *testing.T) {
 }
 
 func TestNothingOutlivesAProgramThatCatchesCtrlC(t *testing.T) {
+	t.Parallel()
 	c := somewhere(t).console("-c", `$RUN --grace 100ms -- sh -c 'trap "exit 3" INT
 		(trap "" TERM INT; sh -c "echo pid \$PPID"; exec sleep 60) & wait'; echo "code $?"`)
 	pid := c.number("pid ")
@@ -168,6 +173,7 @@ func TestNothingOutlivesAProgramThatCatchesCtrlC(t *testing.T) {
 }
 
 func TestCtrlCEndsTheScriptToo(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.console("-c", `$RUN -- sh -c 'echo ready; exec sleep 60'; echo "the script goes on"`)
 	c.see("ready")
@@ -178,6 +184,7 @@ func TestCtrlCEndsTheScriptToo(t *testing.T) {
 }
 
 func TestCtrlZ(t *testing.T) {
+	t.Parallel()
 	c := somewhere(t).console("-i")
 	c.press("$RUN -- sh -c 'echo ready; read answer; echo \"got $answer\"'\n")
 	c.see("ready")
@@ -190,6 +197,7 @@ func TestCtrlZ(t *testing.T) {
 
 // The shell and the other programs in a pipe belong to the same group as the program. They must not be signalled.
 func TestALossOnATerminalEndsOnlyTheJob(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.console("-c", `trap 'echo "the shell was signalled"' TERM
 		$RUN --ttl `+shortTTL+` --grace 100ms -- sh -c 'trap "" TERM; sleep 60 & echo "pid $!"; echo ready; wait' | (trap 'echo "the pipe was signalled"' TERM; cat)
@@ -205,6 +213,7 @@ func TestALossOnATerminalEndsOnlyTheJob(t *testing.T) {
 
 // On a terminal, only the program gets the signal that fencelock gets.
 func TestTheLockIsHeldUntilEverythingHasEndedAfterASignalOnATerminal(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	c := p.console("-c", `$RUN --grace 1h -- sh -c "$0" & echo "fencelock $!"; wait $!; echo "code $?"`, cleaner)
 	c.see("ready")
@@ -218,7 +227,8 @@ func TestTheLockIsHeldUntilEverythingHasEndedAfterASignalOnATerminal(t *testing.
 }
 
 func TestNothingOutlivesAFencelockThatIsKilledOnATerminal(t *testing.T) {
-	c := somewhere(t).console("-c", `$RUN --ttl 1s -- sh -c 'sleep 60 & echo "pid $!"; echo ready; wait' & echo "fencelock $!"; wait $!; echo "code $?"`)
+	t.Parallel()
+	c := somewhere(t).console("-c", `$RUN -- sh -c 'sleep 60 & echo "pid $!"; echo ready; wait' & echo "fencelock $!"; wait $!; echo "code $?"`)
 	c.see("ready")
 	job, fencelock := c.number("pid "), c.number("fencelock ")
 	require.True(t, running(job))

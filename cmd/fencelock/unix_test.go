@@ -26,6 +26,7 @@ import (
 )
 
 func TestEverythingAfterTheProgramsNameBelongsToTheProgram(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	show := []string{"/usr/bin/printf", "[%s]"}
 	for _, arguments := range [][]string{
@@ -42,6 +43,7 @@ func TestEverythingAfterTheProgramsNameBelongsToTheProgram(t *testing.T) {
 
 // When the user presses Tab, the shell runs the command line with one more argument.
 func TestCompletionDoesNotRunTheProgram(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	code, stdout, _ := p.fence("run", "--", "echo", "ran", "--generate-shell-completion").wait()
 	require.Zero(t, code)
@@ -50,6 +52,7 @@ func TestCompletionDoesNotRunTheProgram(t *testing.T) {
 
 // Cron sends a mail whenever a job prints anything.
 func TestQuiet(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	testlock.Acquire(t, p, "x")
 	for _, json := range [][]string{{}, {"--json"}} {
@@ -57,12 +60,13 @@ func TestQuiet(t *testing.T) {
 		require.Equal(t, exitHeld, code)
 		require.Empty(t, stdout+stderr)
 	}
-	code, _, stderr := fence(t, []string{"FENCELOCK_ON=redis://127.0.0.1:1"}, "run", "--name", "x", "--try", "--quiet", "--", "true").wait()
+	code, _, stderr := fence(t, []string{"FENCELOCK_ON=redis://" + nobody(t)}, "run", "--name", "x", "--try", "--quiet", "--", "true").wait()
 	require.Equal(t, exitUnreachable, code)
 	require.NotEmpty(t, stderr, "other errors are printed")
 }
 
 func TestTheExitCodeForABusyLockCanBeChosen(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	lock := testlock.Acquire(t, p, "x")
 	for _, want := range []string{"0", "1", "255"} {
@@ -86,6 +90,7 @@ func TestTheExitCodeForABusyLockCanBeChosen(t *testing.T) {
 
 // Otherwise a machine whose clock is a little late runs a short job again.
 func TestMinHoldKeepsTheLockAfterTheProgramHasEnded(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	first := p.fence("run", "--try", "--min-hold", "1h", "--json", "--", "true")
 	testlock.Eventually(t, func() bool { return strings.Contains(first.err.String(), `"ended"`) }, "the program has ended")
@@ -98,6 +103,7 @@ func TestMinHoldKeepsTheLockAfterTheProgramHasEnded(t *testing.T) {
 }
 
 // Otherwise a program that cannot start on one machine would not run on any other machine either.
+// The test is not parallel: a fork while it writes the script would make the script busy (ETXTBSY).
 func TestMinHoldEndsIfTheProgramCannotStart(t *testing.T) {
 	p := somewhere(t)
 	job := filepath.Join(t.TempDir(), "job.sh")
@@ -126,6 +132,7 @@ func (s signalled) Acquire(ctx context.Context, name string, opts ...fencelock.O
 }
 
 func TestMinHoldEndsIfASignalComesBeforeTheProgramStarts(t *testing.T) {
+	t.Parallel()
 	server := mem.NewServer()
 	l, err := mem.New(server)
 	l = testlock.Open(t, l, err)
@@ -140,18 +147,19 @@ func TestMinHoldEndsIfASignalComesBeforeTheProgramStarts(t *testing.T) {
 }
 
 func TestWrongCommandLines(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	testlock.Acquire(t, p, "x")
 	on := "redis://" + p.server.Addr()
 	for want, args := range map[string][]string{
 		`--prefix= has no value`:                               {"run", "--prefix=", "--try", "--name", "x", "--", "true"},
 		`--token 0 is not the token of a lock`:                 {"release", "--force", "--name", "x", "--prefix", p.prefix, "--token", "0"},
-		"fencelock migrate accepts only options":               {"migrate", "postgres://u:secret@127.0.0.1:1/x"},
+		"fencelock migrate accepts only options":               {"migrate", "postgres://u:secret@" + nobody(t) + "/x"},
 		"fencelock status accepts only options":                {"status", "--name", "x", "y"},
 		"fencelock: --ttl 5ms is too short; the minimum is 10": {"run", "--name", "x", "--ttl", "5ms", "--", "true"},
-		"it has more than one host":                            {"run", "--on", "mysql://u@127.0.0.1:1,127.0.0.1:2/x", "--name", "x", "--", "true"},
+		"it has more than one host":                            {"run", "--on", atNobody(t, "mysql://u@NOBODY,NOBODY2/x"), "--name", "x", "--", "true"},
 	} {
-		t.Run(strings.Join(args, " "), func(t *testing.T) {
+		t.Run(want, func(t *testing.T) {
 			code, _, stderr := fence(t, []string{"FENCELOCK_ON=" + on}, args...).wait()
 			require.Equal(t, exitUsage, code, stderr)
 			require.Contains(t, stderr, want)
@@ -161,9 +169,25 @@ func TestWrongCommandLines(t *testing.T) {
 	require.True(t, p.status().Held)
 }
 
+// The cases share one server, because a JVM is dear to start.
+func TestZooKeeper(t *testing.T) {
+	t.Parallel()
+	addr := testserver.StartZooKeeper(t, "maxSessionTimeout=9000").Addr()
+	for name, test := range map[string]func(*testing.T){
+		"commands":            func(t *testing.T) { testCommands(t, "zk", "zk://"+addr) },
+		"short sessions":      func(t *testing.T) { testShortSessions(t, addr) },
+		"client certificates": func(t *testing.T) { testClientCertificates(t, "zks", addr) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t)
+		})
+	}
+}
+
 // The server allows no sessions of 30 s, the default of --ttl.
-func TestZooKeeperWithShortSessions(t *testing.T) {
-	env := []string{"FENCELOCK_ON=zk://" + testserver.StartZooKeeper(t, "maxSessionTimeout=9000").Addr()}
+func testShortSessions(t *testing.T, addr string) {
+	env := []string{"FENCELOCK_ON=zk://" + addr}
 	code, stdout, stderr := fence(t, env, "run", "--name", "x", "--", "echo", "ran").wait()
 	require.Zero(t, code, stderr)
 	require.Equal(t, "ran\n", stdout)
@@ -175,15 +199,16 @@ func TestZooKeeperWithShortSessions(t *testing.T) {
 
 // The time that the lock is kept has nothing to do with a lock that we did not get.
 func TestMinHoldDoesNotDelayAFailure(t *testing.T) {
-	start := time.Now()
-	code, _, _ := fence(t, []string{"FENCELOCK_ON=redis://127.0.0.1:1"}, "run", "--name", "x", "--try", "--min-hold", "1h", "--", "true").wait()
-	require.Equal(t, exitUnreachable, code)
-	require.Less(t, time.Since(start), patience)
+	t.Parallel()
+	code, _, _ := fence(t, []string{"FENCELOCK_ON=redis://" + nobody(t)}, "run", "--name", "x", "--try", "--min-hold", "1h", "--", "true").wait()
+	require.Equal(t, exitUnreachable, code, "wait kills a command that takes the hour")
 }
 
 func TestWaitCoversARestartOfTheServer(t *testing.T) {
+	t.Parallel()
 	for name, options := range map[string][]string{"wait": {}, "try and wait": {"--try"}} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			server := testserver.StartRedis(t)
 			server.Kill()
 			args := slices.Concat([]string{"run", "--name", "x", "--wait", patience.String(), "--json"}, options, script("echo ran"))
@@ -199,14 +224,15 @@ func TestWaitCoversARestartOfTheServer(t *testing.T) {
 }
 
 func TestWaitEndsIfTheServerStaysAway(t *testing.T) {
+	t.Parallel()
 	start := time.Now()
-	c := fence(t, []string{"FENCELOCK_ON=redis://127.0.0.1:1"}, "run", "--name", "x", "--wait", "2s", "--", "true")
+	c := fence(t, []string{"FENCELOCK_ON=redis://" + nobody(t)}, "run", "--name", "x", "--wait", "2s", "--", "true")
 	code, _, stderr := c.wait()
 	require.Equal(t, exitUnreachable, code)
 	require.GreaterOrEqual(t, time.Since(start), time.Second)
 	require.Contains(t, stderr[strings.Index(stderr, "\n"):], "refused", "the last message has the reason")
 
-	c = fence(t, []string{"FENCELOCK_ON=redis://127.0.0.1:1"}, "run", "--name", "x", "--wait", "1h", "--", "true")
+	c = fence(t, []string{"FENCELOCK_ON=redis://" + nobody(t)}, "run", "--name", "x", "--wait", "1h", "--", "true")
 	testlock.Eventually(t, func() bool { return strings.Contains(c.err.String(), "trying again") }, "it waits")
 	c.signal(syscall.SIGTERM)
 	code, _, _ = c.wait()
@@ -214,6 +240,7 @@ func TestWaitEndsIfTheServerStaysAway(t *testing.T) {
 }
 
 func TestTryAndWaitEndIfTheServerDoesNotAnswer(t *testing.T) {
+	t.Parallel()
 	server, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts connections, and nobody answers them
 	require.NoError(t, err)
 	defer server.Close()
@@ -225,6 +252,7 @@ func TestTryAndWaitEndIfTheServerDoesNotAnswer(t *testing.T) {
 
 // The URL of the servers can contain a password.
 func TestTheProgramDoesNotSeeTheURL(t *testing.T) {
+	t.Parallel()
 	code, stdout, stderr := somewhere(t).fence("run", "--", "env").wait()
 	require.Zero(t, code, stderr)
 	require.Contains(t, stdout, "FENCELOCK_TOKEN=")
@@ -233,6 +261,7 @@ func TestTheProgramDoesNotSeeTheURL(t *testing.T) {
 
 // Cron sets only a few variables, and there is no terminal.
 func TestEmptyEnvironment(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	env := testserver.Binary(t, "install coreutils", "env")
 	self, err := os.Executable()
@@ -247,6 +276,7 @@ func TestEmptyEnvironment(t *testing.T) {
 }
 
 func TestTheLockIsReleasedIfNobodyReadsTheMessages(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	self, err := os.Executable()
 	require.NoError(t, err)
@@ -264,6 +294,7 @@ func TestTheLockIsReleasedIfNobodyReadsTheMessages(t *testing.T) {
 
 // A program must end as usual if nobody reads from it.
 func TestPipe(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	sh := testserver.Binary(t, "install bash", "bash")
 	self, err := os.Executable()
@@ -292,6 +323,7 @@ func noReader(t *testing.T) string {
 
 // The same happens after Ctrl-S on a terminal.
 func TestMessagesThatNobodyReadsBlockNothing(t *testing.T) {
+	t.Parallel()
 	p := somewhere(t)
 	self, err := os.Executable()
 	require.NoError(t, err)
@@ -316,6 +348,7 @@ func TestMessagesThatNobodyReadsBlockNothing(t *testing.T) {
 }
 
 func TestHelpHasTheExitCodes(t *testing.T) {
+	t.Parallel()
 	for _, args := range [][]string{{"run", "--help"}, {"help", "run"}} {
 		code, stdout, _ := fence(t, nil, args...).wait()
 		require.Zero(t, code)
@@ -327,12 +360,14 @@ func TestHelpHasTheExitCodes(t *testing.T) {
 
 // Without --min-hold, a machine whose clock is a little late would run the job again.
 func TestTheFirstExampleOfTheHelpKeepsTheLock(t *testing.T) {
+	t.Parallel()
 	for _, text := range []string{overview, aboutRun} {
 		require.Contains(t, regexp.MustCompile(`fencelock run .*`).FindString(text), "--min-hold")
 	}
 }
 
 func TestMissingTables(t *testing.T) {
+	t.Parallel()
 	for kind, on := range map[string]string{"postgres": postgres(t, "postgres"), "mysql": mariaDB(t, "mysql")} {
 		t.Run(kind, func(t *testing.T) {
 			for _, args := range [][]string{{"run", "--name", "x", "--wait", "1h", "--", "true"}, {"status", "--name", "x"}} {
@@ -346,29 +381,23 @@ func TestMissingTables(t *testing.T) {
 	}
 }
 
-func TestClientCertificates(t *testing.T) {
+func TestClientCertificatesOfEtcd(t *testing.T) {
+	t.Parallel()
+	testClientCertificates(t, "etcds", testserver.SharedEtcd(t).Addr())
+}
+
+func testClientCertificates(t *testing.T, scheme, target string) {
 	dir := t.TempDir()
 	certificates := newCertificates(t, dir)
-	for _, scheme := range []string{"etcds", "zks"} {
-		t.Run(scheme, func(t *testing.T) {
-			t.Parallel()
-			target := ""
-			if scheme == "etcds" {
-				target = testserver.SharedEtcd(t).Addr()
-			} else {
-				target = testserver.SharedZooKeeper(t).Addr()
-			}
-			on := scheme + "://" + encrypt(t, certificates, target) + "?cacert=" + filepath.Join(dir, "ca.pem")
-			identity := "&cert=" + filepath.Join(dir, "cert.pem") + "&key=" + filepath.Join(dir, "key.pem")
-			name := testserver.Prefix(t) + "x"
-			code, stdout, stderr := fence(t, []string{"FENCELOCK_ON=" + on + identity}, "run", "--name", name, "--ttl", "4s", "--", "echo", "ran").wait()
-			require.Zero(t, code, stderr)
-			require.Equal(t, "ran\n", stdout)
-			code, _, _ = fence(t, []string{"FENCELOCK_ON=" + on}, "status", "--name", name, "--timeout", "2s").wait()
-			require.Equal(t, exitUnreachable, code, "the server wants a certificate")
-			code, _, stderr = fence(t, []string{"FENCELOCK_ON=" + on + "&cert=x"}, "status", "--name", name).wait()
-			require.Equal(t, exitUsage, code)
-			require.Contains(t, stderr, "belong together")
-		})
-	}
+	on := scheme + "://" + encrypt(t, certificates, target) + "?cacert=" + filepath.Join(dir, "ca.pem")
+	identity := "&cert=" + filepath.Join(dir, "cert.pem") + "&key=" + filepath.Join(dir, "key.pem")
+	name := testserver.Prefix(t) + "x"
+	code, stdout, stderr := fence(t, []string{"FENCELOCK_ON=" + on + identity}, "run", "--name", name, "--ttl", "4s", "--", "echo", "ran").wait()
+	require.Zero(t, code, stderr)
+	require.Equal(t, "ran\n", stdout)
+	code, _, _ = fence(t, []string{"FENCELOCK_ON=" + on}, "status", "--name", name, "--timeout", "2s").wait()
+	require.Equal(t, exitUnreachable, code, "the server wants a certificate")
+	code, _, stderr = fence(t, []string{"FENCELOCK_ON=" + on + "&cert=x"}, "status", "--name", name).wait()
+	require.Equal(t, exitUsage, code)
+	require.Contains(t, stderr, "belong together")
 }

@@ -95,6 +95,7 @@ type (
 )
 
 func TestRedis(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	c := redisClient(t, s)
 	for name, p := range map[string]pair{
@@ -116,6 +117,7 @@ func TestRedis(t *testing.T) {
 }
 
 func TestRedsyncOfThree(t *testing.T) {
+	t.Parallel()
 	var c [3]*goredis.Client
 	for i := range c {
 		c[i] = redisClient(t, testserver.StartRedis(t))
@@ -127,6 +129,7 @@ func TestRedsyncOfThree(t *testing.T) {
 }
 
 func TestEtcd(t *testing.T) {
+	t.Parallel()
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{testserver.SharedEtcd(t).Addr()}})
 	require.NoError(t, err)
 	defer client.Close()
@@ -137,6 +140,7 @@ func TestEtcd(t *testing.T) {
 }
 
 func TestZooKeeper(t *testing.T) {
+	t.Parallel()
 	addr := testserver.SharedZooKeeper(t).Addr()
 	conn, _, err := gozk.Connect([]string{addr}, 10*time.Second, gozk.WithLogInfo(false))
 	require.NoError(t, err)
@@ -171,6 +175,7 @@ func TestZooKeeper(t *testing.T) {
 }
 
 func TestPostgres(t *testing.T) {
+	t.Parallel()
 	pool, err := pgxpool.New(t.Context(), testserver.SharedPostgres(t).NewDatabase(t).URL())
 	require.NoError(t, err)
 	defer pool.Close()

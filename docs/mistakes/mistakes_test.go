@@ -85,6 +85,7 @@ func sellTwice(t *testing.T, f seller, overlap bool) string {
 }
 
 func TestTheLastMugIsSoldOnceOnlyIfTheLockEnclosesTheTransaction(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		sell seller
 		sold string
@@ -119,6 +120,7 @@ func TestNestedWithLockFailsAtOnce(t *testing.T) {
 }
 
 func TestMisspelledFenceAdmitsEverything(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	_, db := openShop(t)
 	admit := func(name string, token fencelock.Token) error {
@@ -153,14 +155,19 @@ func TestFinishedWorkIsNotRepeated(t *testing.T) {
 
 // While the work uses all connections of its pool, its lock can only be renewed through another pool.
 func TestWorkThatUsesUpThePoolLosesItsLock(t *testing.T) {
-	ctx := t.Context()
-	server, _ := openShop(t)
-	work, locks, err := connect(ctx, server.URL())
-	require.NoError(t, err)
-	defer locks.Close()
-	defer work.Close()
-	for name, pool := range map[string]*pgxpool.Pool{"the same pool": work, "another pool": locks} {
+	t.Parallel()
+	for name, same := range map[string]bool{"the same pool": true, "another pool": false} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx := t.Context()
+			server, _ := openShop(t)
+			work, pool, err := connect(ctx, server.URL())
+			require.NoError(t, err)
+			defer pool.Close()
+			defer work.Close()
+			if same {
+				pool = work
+			}
 			locker, err := pg.NewLease(pool, fencelock.TTL(2*time.Second))
 			require.NoError(t, err)
 			defer locker.Close(context.Background())
@@ -181,7 +188,7 @@ func TestWorkThatUsesUpThePoolLosesItsLock(t *testing.T) {
 			for _, c := range busy {
 				c.Release()
 			}
-			require.Equal(t, pool == work, lost)
+			require.Equal(t, same, lost)
 			require.Equal(t, lost, errors.Is(lock.Release(ctx), fencelock.ErrLost))
 		})
 	}

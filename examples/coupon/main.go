@@ -31,12 +31,14 @@ func main() {
 	if err != nil {
 		os.Exit(2)
 	}
-	rows, err := experiment(ctx, s, os.Stderr)
-	if s.JSON {
-		err = errors.Join(err, report.PrintJSON(os.Stdout, rows))
-	} else if len(rows) > 0 {
-		err = errors.Join(err, printTable(os.Stdout, rows))
+	if !s.JSON {
+		fmt.Fprintf(os.Stderr, "%d processes sell coupons under one lock. The scenarios are:\n", s.Instances)
+		for _, c := range s.Scenarios {
+			fmt.Fprintf(os.Stderr, "  %-10s  %s\n", c.name, c.about)
+		}
+		fmt.Fprintln(os.Stderr)
 	}
+	rows, err := experiment(ctx, s, os.Stderr)
 	for _, r := range rows {
 		if note := r.note(); note != "" {
 			fmt.Fprintln(os.Stderr, "coupon: note:", note)
@@ -44,6 +46,11 @@ func main() {
 		for _, wrong := range r.check() {
 			err = errors.Join(err, errors.New(wrong))
 		}
+	}
+	if s.JSON {
+		err = errors.Join(err, report.PrintJSON(os.Stdout, rows))
+	} else if len(rows) > 0 {
+		err = errors.Join(err, printReport(os.Stdout, rows, s.Published))
 	}
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "coupon: the program failed:\n%v\n", err)

@@ -9,5 +9,5 @@ import (
 
 func TestMain(m *testing.M) {
 	child.Main(shopEnv, runShop)
-	storytest.Main(m)
+	storytest.MainOf(m, main)
 }

@@ -35,7 +35,7 @@ func startProgress(w io.Writer, title string, fences []fenceKind) *progress {
 	for _, f := range fences {
 		p.arms = append(p.arms, progressArm{fence: f})
 	}
-	every := 5 * time.Second
+	every := 10 * time.Second
 	if f, ok := w.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
 			p.terminal, every = true, 200*time.Millisecond

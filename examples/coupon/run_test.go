@@ -25,7 +25,7 @@ func runHere(t *testing.T, args ...string) []row {
 	require.NoError(t, err)
 	var log, out bytes.Buffer
 	rows, err := experiment(t.Context(), s, &log)
-	require.NoError(t, printTable(&out, rows))
+	require.NoError(t, printReport(&out, rows, false))
 	t.Logf("\n%s%s", &log, &out)
 	require.NoError(t, err)
 	return rows
@@ -34,6 +34,7 @@ func runHere(t *testing.T, args ...string) []row {
 // Servers that are running already are not ours to step; the keys' life is
 // shortened instead.
 func TestRunningServers(t *testing.T) {
+	t.Parallel()
 	// The embedded Redis would run its scripts under the race detector here. On a busy machine, that is too slow.
 	var nodes []string
 	for range 3 {
@@ -69,6 +70,7 @@ func TestRunningServersMustBeThree(t *testing.T) {
 }
 
 func TestLoadIsNeverSoldOut(t *testing.T) {
+	t.Parallel()
 	for _, r := range runHere(t, "-d", "1s", "-scenario", "load", "-fence", "quorum", "-users", "8", "-instances", "2") {
 		require.Empty(t, r.check(), r.note())
 		require.Equal(t, 1_000_000-r.Rows, r.Remaining)
@@ -78,6 +80,7 @@ func TestLoadIsNeverSoldOut(t *testing.T) {
 }
 
 func TestBuyersOfARushAskAgainWhenBusy(t *testing.T) {
+	t.Parallel()
 	var sold, asked atomic.Int64
 	shop := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		switch n := asked.Add(1); {

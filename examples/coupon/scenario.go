@@ -9,6 +9,7 @@ import (
 // scenario is what happens to a sale.
 type scenario struct {
 	name    string
+	about   string
 	length  time.Duration                  // unless -d is given
 	work    time.Duration                  // unless -work is given
 	coupons func(length time.Duration) int // unless -coupons is given
@@ -24,16 +25,32 @@ type scenario struct {
 // A rush leaves out the tokens that cost a trip of their own for each coupon:
 // they cannot keep up with it.
 var scenarios = []scenario{
-	{name: "normal", length: usual, work: work, coupons: fourASecond, fences: fences},
-	{name: "clock-step", length: usual, work: work, coupons: fourASecond, fences: fences, fault: stepClocks},
-	{name: "pause", length: usual, work: work, coupons: fourASecond, fences: fences, fault: pauseHolder},
-	{name: "load", length: usual, coupons: aMillion, fences: fences, alone: true},
-	{name: "rush", length: 30 * time.Second, coupons: thousandASecond, fences: []fenceKind{fenceNone, fenceQuorum}, rate: 1000, alone: true},
+	{
+		name: "normal", about: "nothing goes wrong",
+		length: usual, work: work, coupons: fourASecond, fences: fences,
+	},
+	{
+		name: "clock-step", about: "the clocks of two Redis servers jump, so the lock expires early",
+		length: usual, work: work, coupons: fourASecond, fences: fences, fault: stepClocks,
+	},
+	{
+		name: "pause", about: "the holder is stopped for longer than the TTL",
+		length: usual, work: work, coupons: fourASecond, fences: fences, fault: pauseHolder,
+	},
+	{
+		name: "load", about: "as many sales as the lock allows",
+		length: usual, coupons: aMillion, fences: fences, alone: true,
+	},
+	{
+		name: "rush", about: "1,000 buyers arrive each second",
+		length: 30 * time.Second, coupons: thousandASecond, fences: []fenceKind{fenceNone, fenceQuorum}, rate: 1000, alone: true,
+	},
 }
 
 const (
-	usual = 25 * time.Second
-	work  = 200 * time.Millisecond
+	usual       = 25 * time.Second // as in the published experiment
+	briefLength = 5 * time.Second
+	work        = 200 * time.Millisecond
 )
 
 // The story is what runs unless scenarios are named.

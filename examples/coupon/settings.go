@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// settings are what the command line says. Their defaults are those of the
-// published experiment.
+// settings are what the command line says.
 type settings struct {
 	Scenarios []scenario
 	Users     int
@@ -18,6 +17,7 @@ type settings struct {
 	TTL       time.Duration
 	Wait      time.Duration
 	JSON      bool
+	Published bool
 
 	Real     bool
 	Redis    []string
@@ -33,23 +33,34 @@ type settings struct {
 }
 
 func (s *settings) fences(c scenario) []fenceKind {
-	switch {
-	case s.given["fence"]:
+	if s.given["fence"] {
 		return s.kinds
-	case s.mayHaveKeeper() && slices.Contains(c.fences, fenceRow): // a trip for a token, as from the row
-		return append(slices.Clone(c.fences), fenceZK)
-	default:
-		return c.fences
 	}
+	kinds := slices.Clone(c.fences)
+	if s.brief(c) {
+		kinds = []fenceKind{fenceNone, fenceQuorum}
+	}
+	if s.mayHaveKeeper() && slices.Contains(c.fences, fenceRow) { // a trip for a token, as from the row
+		kinds = append(kinds, fenceZK)
+	}
+	return kinds
 }
+
+// brief reports whether a scenario runs in the short form that is meant for a first look. Programs
+// that read -json rely on the rows of the full experiment, and throughput needs its time.
+func (s *settings) brief(c scenario) bool { return !s.Published && !s.JSON && !c.alone }
 
 func (s *settings) mayHaveKeeper() bool { return (s.Real || len(s.Keepers) > 0) && !s.noKeeper }
 
 func (s *settings) length(c scenario) time.Duration {
-	if s.given["d"] {
+	switch {
+	case s.given["d"]:
 		return s.lengthIs
+	case s.brief(c):
+		return briefLength
+	default:
+		return c.length
 	}
-	return c.length
 }
 
 func (s *settings) work(c scenario) time.Duration {
@@ -71,7 +82,7 @@ func parse(args []string, output io.Writer) (*settings, error) {
 	s := &settings{given: map[string]bool{}}
 	f := flag.NewFlagSet("coupon", flag.ContinueOnError)
 	f.SetOutput(output)
-	f.DurationVar(&s.lengthIs, "d", 0, "`length` of a sale (default 25s, rush 30s); the number of coupons goes with it")
+	f.DurationVar(&s.lengthIs, "d", 0, "`length` of a sale (default 5s; 25s with -published or -json; load 25s, rush 30s)")
 	f.IntVar(&s.coupon, "coupons", 0, "`number` of coupons (default 4 for each second; load a million, rush 1000 for each second)")
 	f.DurationVar(&s.workIs, "work", 0, "`time` the shop works between its read and its write (default 200ms, load and rush 0)")
 	f.IntVar(&s.Users, "users", 40, "`number` of virtual users, who ask again as soon as they have an answer")
@@ -79,8 +90,10 @@ func parse(args []string, output io.Writer) (*settings, error) {
 	f.DurationVar(&s.TTL, "ttl", time.Second, "`TTL` of the lock")
 	f.DurationVar(&s.Wait, "wait", 2*time.Second, "`time` a request waits for the lock before it is told \"busy\"")
 	scenarios := f.String("scenario", story, "comma-separated `names` of normal, clock-step, pause, load, rush")
-	kinds := f.String("fence", join(fences), "comma-separated `kinds` of fence: none, or where the tokens come from (rush: none,quorum); with -real or -zk also zk")
-	f.BoolVar(&s.JSON, "json", false, "print one JSON object a row instead of the table")
+	kinds := f.String("fence", "", "comma-separated `kinds` of fence: none, or the source of the tokens: quorum, redis, db, zk\n"+
+		"(default none,quorum; also redis,db with -published, -json or load; also zk with -real or -zk)")
+	f.BoolVar(&s.Published, "published", false, "repeat the published experiment at its full length, and compare the results")
+	f.BoolVar(&s.JSON, "json", false, "run the full experiment, and print one JSON object a row instead of the table")
 	f.BoolVar(&s.Real, "real", false, "start redis-server, PostgreSQL and ZooKeeper from this machine instead of the embedded ones")
 	nodes := f.String("redis", "", "`addresses` of three running Redis nodes: a,b,c (with -db)")
 	f.StringVar(&s.Database, "db", "", "`address` of a running database: postgres://… or sqlite:/a/file (with -redis)")
@@ -109,6 +122,9 @@ func (s *settings) fill(scenarios, kinds, nodes string) error {
 			return err
 		}
 		s.Scenarios = append(s.Scenarios, c)
+	}
+	if !s.given["fence"] {
+		kinds = join(fences)
 	}
 	for name := range strings.SplitSeq(kinds, ",") {
 		kind := fenceKind(name)

@@ -21,20 +21,22 @@ func TestCommandLine(t *testing.T) {
 		require.NotEmpty(t, says.String(), args)
 	}
 	for args, want := range map[string]string{
-		"":                            "25s 200ms 100 none,quorum,redis,db",
-		"-d 3s":                       "3s 200ms 12 none,quorum,redis,db",
-		"-d 3s -coupons 7":            "3s 200ms 7 none,quorum,redis,db",
+		"":                            "5s 200ms 20 none,quorum",
+		"-published":                  "25s 200ms 100 none,quorum,redis,db",
+		"-json":                       "25s 200ms 100 none,quorum,redis,db",
+		"-json -d 3s":                 "3s 200ms 12 none,quorum,redis,db",
+		"-d 3s -coupons 7":            "3s 200ms 7 none,quorum",
 		"-scenario load":              "25s 0s 1000000 none,quorum,redis,db",
 		"-scenario rush":              "30s 0s 30000 none,quorum",
 		"-scenario rush -d 2s":        "2s 0s 2000 none,quorum",
 		"-scenario load -work 20ms":   "25s 20ms 1000000 none,quorum,redis,db",
-		"-scenario normal -work 0":    "25s 0s 100 none,quorum,redis,db",
-		"-scenario pause -d 1m":       "1m0s 200ms 240 none,quorum,redis,db",
+		"-scenario normal -work 0":    "5s 0s 20 none,quorum",
+		"-scenario pause -d 1m":       "1m0s 200ms 240 none,quorum",
 		"-scenario rush -fence redis": "30s 0s 30000 redis",
-		"-scenario clock-step -d 1s":  "1s 200ms 4 none,quorum,redis,db",
-		"-zk a:1,b:2":                 "25s 200ms 100 none,quorum,redis,db,zk",
-		"-real":                       "25s 200ms 100 none,quorum,redis,db,zk",
-		"-real -fence zk":             "25s 200ms 100 zk",
+		"-scenario clock-step -d 1s":  "1s 200ms 4 none,quorum",
+		"-zk a:1,b:2":                 "5s 200ms 20 none,quorum,zk",
+		"-real -published":            "25s 200ms 100 none,quorum,redis,db,zk",
+		"-real -fence zk":             "5s 200ms 20 zk",
 		"-zk a:1 -scenario rush":      "30s 0s 30000 none,quorum",
 	} {
 		s, err := parse(strings.Fields(args), os.Stderr)
@@ -52,7 +54,7 @@ func TestWithoutJava(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv("FENCELOCK_TEST_REQUIRE", "")
 	var says strings.Builder
-	s, err := parse([]string{"-real"}, &says)
+	s, err := parse([]string{"-real", "-published"}, &says)
 	require.NoError(t, err)
 	stop, err := s.findKeeper(&says)
 	require.NoError(t, err)

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -27,6 +29,21 @@ func TestFenceSavesTheSale(t *testing.T) {
 	rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-d", "3s")
 	requireRight(t, rows, 3*len(fences))
 	require.Zero(t, status)
+}
+
+// This is the first command that people run.
+func TestTheDefaultRunEndsWithTheVerdict(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	out, err := exec.CommandContext(t.Context(), storytest.Build(t, "")).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	require.Regexp(t, `\nWithout a fence, [1-9]\d* coupons were sold twice.\nWith a fence, 0 coupons were sold twice. .*\n$`, string(out))
+	for line := range strings.Lines(string(out)) {
+		if !strings.HasPrefix(line, "coupon: note:") { // quotes an error of an overloaded machine
+			require.LessOrEqual(t, len(line), 100, line)
+		}
+	}
 }
 
 // With the fence's comparison replaced by true the phantoms come back: it is
@@ -76,12 +93,17 @@ func TestRunningZooKeeper(t *testing.T) {
 }
 
 func TestRushSellsEveryCouponOnce(t *testing.T) {
-	rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-d", "2s", "-scenario", "rush")
-	require.Len(t, rows, 2)
+	t.Parallel()
+	args, runs, coupons := []string{"-d", "2s", "-scenario", "rush"}, 2, 2000
+	if testing.Short() {
+		args, runs, coupons = []string{"-d", "1s", "-scenario", "rush", "-fence", "quorum", "-instances", "2"}, 1, 1000
+	}
+	rows, status := storytest.Tell[row](t, storytest.Build(t, ""), args...)
+	require.Len(t, rows, runs)
 	for _, r := range rows {
 		require.Empty(t, r.check())
-		require.Equal(t, 2000, r.OK)
-		require.Equal(t, 2000, r.Rows)
+		require.Equal(t, coupons, r.OK)
+		require.Equal(t, coupons, r.Rows)
 		require.Zero(t, r.SoldOut)
 	}
 	require.Zero(t, status)
@@ -90,7 +112,9 @@ func TestRushSellsEveryCouponOnce(t *testing.T) {
 // Faults that strike nobody show nothing, and that must not pass for a success:
 // a shop that does not work is never met inside its critical section.
 func TestAnExperimentThatShowsNothingFails(t *testing.T) {
-	rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-d", "1s", "-scenario", "pause", "-fence", "none,quorum", "-work", "0", "-coupons", "1000000")
+	t.Parallel()
+	rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-d", "1s", "-scenario", "pause", "-fence", "none,quorum", "-work", "0",
+		"-coupons", "20", "-instances", "2", "-users", "2")
 	require.Len(t, rows, 2)
 	for _, r := range rows {
 		require.Len(t, r.check(), 1)

@@ -9,18 +9,21 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/storytest"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
 )
 
-func TestMain(m *testing.M) { storytest.Main(m) }
+func TestMain(m *testing.M) { storytest.MainOf(m, main) }
 
 // plan is a line that a process has printed.
 type plan struct {
 	process *exec.Cmd
+	ended   <-chan struct{}
 	token   fencelock.Token
 }
 
@@ -39,7 +42,7 @@ func TestAnotherProcessTakesOver(t *testing.T) {
 		go func() {
 			defer close(read)
 			for lines := bufio.NewScanner(out); lines.Scan(); {
-				e := plan{process: p}
+				e := plan{process: p, ended: read}
 				if n, _ := fmt.Sscanf(lines.Text(), "token %d wrote", &e.token); n == 1 {
 					plans <- e
 				}
@@ -67,16 +70,32 @@ func TestAnotherProcessTakesOver(t *testing.T) {
 		}
 	}
 
+	client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})
+	defer client.Close()
+	locker, err := redis.New(client)
+	require.NoError(t, err)
+	defer locker.Close(t.Context())
+	// expire saves the short test the wait for the TTL.
+	expire := func(token fencelock.Token) {
+		if testing.Short() {
+			require.NoError(t, locker.Break(t.Context(), "leader", token))
+		}
+	}
+
 	first := next(0)
 	require.NoError(t, first.process.Process.Signal(os.Interrupt))
-	start := time.Now()
+	<-first.ended
+	status, err := locker.Status(t.Context(), "leader")
+	require.NoError(t, err)
+	require.False(t, status.Held && status.Token == first.token, "the leader must step down, and not let its lock expire")
 	second := next(first.token)
-	require.Less(t, time.Since(start), 4*time.Second, "the leader stepped down and did not let its lock expire")
 
 	require.NoError(t, second.process.Process.Kill())
+	expire(second.token)
 	third := next(second.token)
 
 	require.NoError(t, third.process.Process.Signal(syscall.SIGSTOP))
+	expire(third.token)
 	fourth := next(third.token)
 	require.NoError(t, third.process.Process.Signal(syscall.SIGCONT))
 

@@ -13,7 +13,7 @@ import (
 	"github.com/fencelock/fencelock/examples/middleware/fenced"
 )
 
-func TestMain(m *testing.M) { storytest.Main(m) }
+func TestMain(m *testing.M) { storytest.MainOf(m, main) }
 
 func TestTheStoryIsTold(t *testing.T) {
 	events, status := storytest.Tell[event](t, storytest.Build(t, ""))

@@ -15,9 +15,10 @@ import (
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-func TestMain(m *testing.M) { storytest.Main(m) }
+func TestMain(m *testing.M) { storytest.MainOf(m, main) }
 
 func TestOneProcessDoesTheWork(t *testing.T) {
+	t.Parallel()
 	on := "redis://" + testserver.StartRedis(t).Addr()
 	program := storytest.Build(t, "")
 	var ran atomic.Int32
@@ -39,6 +40,7 @@ func TestOneProcessDoesTheWork(t *testing.T) {
 
 // However many replicas want to, each night is done once.
 func TestEachNightOnce(t *testing.T) {
+	t.Parallel()
 	on := "redis://" + testserver.StartRedis(t).Addr()
 	nights := []string{"2026-12-01", "2026-12-02", "2026-12-03"}
 	ran := map[string]*atomic.Int32{}
@@ -70,6 +72,7 @@ func TestEachNightOnce(t *testing.T) {
 
 // A replica that was paused for too long cannot mark the night as done.
 func TestALateReplicaMarksNothing(t *testing.T) {
+	t.Parallel()
 	on := "redis://" + testserver.StartRedis(t).Addr()
 	a, err := open(on)
 	require.NoError(t, err)

@@ -18,7 +18,7 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-func TestMain(m *testing.M) { storytest.Main(m) }
+func TestMain(m *testing.M) { storytest.MainOf(m, main) }
 
 // Two machines wait for the next full minute. One copies the prices, and the other one leaves it to the first.
 func TestOneMachineCopiesThePrices(t *testing.T) {

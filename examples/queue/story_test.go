@@ -12,11 +12,12 @@ import (
 // A killed worker's job is done by another. A stopped worker's job, too, and then
 // by itself once more, unless there is a fence.
 func TestEachJobIsDoneExactlyOnce(t *testing.T) {
-	testserver.PostgresProgram(t)
+	server := testserver.StartPostgres(t)
 	for style := range styles {
 		t.Run(style, func(t *testing.T) {
 			t.Parallel()
-			rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-style", style, "-jobs", "60")
+			rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-style", style, "-jobs", "60",
+				"-db", server.NewDatabase(t).URL())
 			require.Len(t, rows, len(fences))
 			for _, r := range rows {
 				require.Empty(t, r.Check())

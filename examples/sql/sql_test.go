@@ -26,6 +26,7 @@ const invoices = `CREATE TABLE invoices (
 )`
 
 func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
+	t.Parallel()
 	ctx, db := t.Context(), testserver.SharedPostgres(t).NewDatabase(t)
 	pool, err := openPool(ctx, db.URL())
 	require.NoError(t, err)
@@ -70,6 +71,7 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 }
 
 func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
+	t.Parallel()
 	ctx, server := t.Context(), testserver.SharedMySQL(t).NewDatabase(t)
 	db, err := sql.Open("mysql", server.DSN())
 	require.NoError(t, err)

@@ -6,4 +6,4 @@ import (
 	"github.com/fencelock/fencelock/examples/internal/storytest"
 )
 
-func TestMain(m *testing.M) { storytest.Main(m) }
+func TestMain(m *testing.M) { storytest.MainOf(m, main) }

@@ -12,15 +12,19 @@ import (
 // Without a lock money is lost, under a lease whose holder is stopped, too; the
 // fence and TxLock keep it.
 func TestFenceAndTxLockKeepTheMoney(t *testing.T) {
-	testserver.PostgresProgram(t)
-	rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-d", "4s", "-ttl", "300ms")
-	require.Len(t, rows, len(arms))
-	for i, r := range rows {
-		require.Equal(t, arms[i].name, r.Arm)
-		require.Empty(t, r.Check())
-		require.Equal(t, !arms[i].safe, r.Off > 0)
+	server := testserver.StartPostgres(t)
+	for _, a := range arms {
+		t.Run(a.name, func(t *testing.T) {
+			t.Parallel()
+			rows, status := storytest.Tell[row](t, storytest.Build(t, ""), "-arm", a.name,
+				"-d", "4s", "-ttl", "300ms", "-work", "50ms", "-db", server.NewDatabase(t).URL())
+			require.Len(t, rows, 1)
+			require.Equal(t, a.name, rows[0].Arm)
+			require.Empty(t, rows[0].Check())
+			require.Equal(t, !a.safe, rows[0].Off > 0)
+			require.Zero(t, status)
+		})
 	}
-	require.Zero(t, status)
 }
 
 // If the fence is never asked the money is lost again: it is the fence that keeps

@@ -6,9 +6,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"sync"
 	"testing"
 
@@ -18,12 +21,38 @@ import (
 
 var programs struct {
 	sync.Mutex
-	dir string
+	dir  string
+	self string // the test binary, if it can act as the program
 }
+
+// programName is the name of the file that Build returns, before the tag.
+const programName = "program"
+
+// MainOf is like Main, but lets the test binary act as the program, which saves building it. That
+// does not apply under the race detector, which would slow the program down too much for its TTLs.
+func MainOf(m *testing.M, main func()) {
+	self, err := os.Executable()
+	if filepath.Base(os.Args[0]) == programName || os.Getenv(programEnv) != "" {
+		os.Setenv(programEnv, "1") // for the copies of itself that the program starts
+		main()
+		os.Exit(0)
+	}
+	info, ok := debug.ReadBuildInfo()
+	if err == nil && ok && !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		programs.self = self
+	}
+	Main(m)
+}
+
+const programEnv = "FENCELOCK_TEST_PROGRAM"
 
 // Main is the body of TestMain: it runs the tests, removes what Build has made,
 // and fails if a goroutine is left.
 func Main(m *testing.M) {
+	// The stories mostly wait, so more of them run at once than there are cores. -parallel overrides it.
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		panic(err)
+	}
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		os.RemoveAll(programs.dir)
 		os.Exit(code)
@@ -41,8 +70,12 @@ func Build(t *testing.T, tag string) string {
 		require.NoError(t, err)
 		programs.dir = dir
 	}
-	path := filepath.Join(programs.dir, "program"+tag)
+	path := filepath.Join(programs.dir, programName+tag)
 	if _, err := os.Stat(path); err == nil {
+		return path
+	}
+	if tag == "" && programs.self != "" {
+		require.NoError(t, os.Symlink(programs.self, path))
 		return path
 	}
 	out, err := exec.Command("go", "build", "-tags", tag, "-o", path, ".").CombinedOutput()
