@@ -13,9 +13,9 @@ const MaxName = 8 << 10
 func CheckName(name string) error {
 	switch {
 	case name == "":
-		return errors.New("fencelock: the name of the lock is empty")
+		return Invalid(errors.New("fencelock: the name of the lock is empty"))
 	case len(name) > MaxName:
-		return fmt.Errorf("fencelock: the name %.20q… has %d bytes, at most %d are allowed", name, len(name), MaxName)
+		return Invalid(fmt.Errorf("fencelock: the name %.20q… has %d bytes, at most %d are allowed", name, len(name), MaxName))
 	}
 	return nil
 }
