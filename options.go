@@ -102,8 +102,13 @@ func Shared() Option {
 // token. The default is 4095. This is also the maximum: greater numbers have the same effect. With
 // Passes(0), every Acquire gets its lock from the server.
 //
-// Whatever n is, the goroutines of a process pass a lock on for at most 25 ms. Then it is the turn
-// of other processes.
+// Whatever n is, the goroutines of a process pass a lock on for at most 25 ms. If the server queues
+// waiting processes, it is then the turn of the next one.
+//
+// A backend that has to be polled promises no bound, because the holder cannot see who waits. To
+// give others a chance, a process whose goroutines keep waiting for a lock leaves it free for the
+// longest pause of [Backoff] whenever it has had it for twice as long. Such a lock is unused for up
+// to a third of the time, or for about a tenth if the server can wake waiters.
 func Passes(n int) Option {
 	return func(s *option.Set) { s.Passes = n; s.Give(option.Passes) }
 }

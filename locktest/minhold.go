@@ -66,6 +66,7 @@ func minHoldEnds(t *tester) {
 	}
 	t.release(next)
 
+	t.breaker(other) // without Break, Close might have to wait until the time set by MinHold is over
 	lock = t.acquire(l, broken, fencelock.MinHold(longTTL))
 	t.release(lock)
 	t.checkHeld(other, broken)

@@ -67,6 +67,7 @@ func (l *Locker) acquireInline(ctx context.Context, e *entry, w *waiter) (decide
 func (l *Locker) acquireLoop(ctx context.Context, e *entry, wasRefused bool) {
 	p := poller{l: l, e: e}
 	defer p.unsubscribe()
+	p.stepBack(ctx)
 	for {
 		p.pause(ctx, wasRefused)
 		l.mu.Lock()

@@ -93,6 +93,15 @@ type Queuer interface {
 	Queue(ctx context.Context, r Request) (Grant, error)
 }
 
+// QueueChecker is a Queuer whose queue may be out of order for good, for example because a permission
+// is missing. Waiting processes poll then, so the engine must leave them a gap.
+type QueueChecker interface {
+	// CanQueue reports whether a process could wait in the queue now. It may ask the server. The
+	// engine calls it, between a release and the next attempt, when this process has had a lock to
+	// itself for twice the longest pause of the option Backoff.
+	CanQueue(ctx context.Context) bool
+}
+
 // Keeper is a Driver with a delayed release: its server can free a lock at a later time, even if the process has exited by
 // then. This is for the option MinHold. Keep does not renew the lease of a holder; Renew does that. For other drivers, the
 // engine goes on renewing the lock after its holder has released it, and releases it when the time is over. That needs no

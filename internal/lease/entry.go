@@ -33,12 +33,15 @@ type entry struct {
 	cancelAttempt context.CancelFunc // while acquiring
 	lease         *lease             // while leased
 
-	heldElsewhere bool          // the server last refused us, perhaps because of our own old lease
-	heldUntil     time.Time     // when the lease that is in our way expires, unless it is renewed
-	heldBy        string        // the option Holder of that lease, or "" if unknown
-	lastHeldHere  time.Time     // when this process last released or lost the lock
-	yieldFor      time.Duration // how long to leave the lock to other processes before the next attempt
-	expiredGrants int           // how many grants have expired or been lost before they arrived, since the last good one
+	heldElsewhere bool      // the server last refused us, perhaps because of our own old lease
+	heldUntil     time.Time // when the lease that is in our way expires, unless it is renewed
+	heldBy        string    // the option Holder of that lease, or "" if unknown
+	lastHeldHere  time.Time // when this process last released or lost the lock
+	expiredGrants int       // how many grants have expired or been lost before they arrived, since the last good one
+
+	// For stepback.go.
+	justReleased bool      // this process has released the lock, and has made no attempt since
+	streakStart  time.Time // since when this process has had the lock without being refused or stepping back
 }
 
 // waiter is one call of Acquire or TryAcquire.
@@ -46,6 +49,7 @@ type waiter struct {
 	ctx      context.Context // of the call, for its values
 	settings *option.Set     // never changed, because calls without options share it
 	start    time.Time       // when the call began
+	deadline time.Time       // when the wait ends, or zero if it has no limit
 	try      bool            // the call makes one attempt and does not wait
 	wasHeld  bool            // somebody is known to have had the lock, in an entry that may have been forgotten
 
@@ -91,6 +95,7 @@ func (e *entry) failLocked(err error, concerns func(*waiter) bool) {
 // after the time left (0 if unknown), unless it is renewed.
 func (e *entry) refusedLocked(left time.Duration) {
 	e.heldElsewhere, e.heldUntil = true, time.Now().Add(left)
+	e.streakStart = time.Time{}
 }
 
 // wasHeldLocked reports whether somebody, here or elsewhere, is known to have had the lock while w waited.

@@ -115,7 +115,7 @@ func TestMinHoldNeedsNothingFromTheDriver(t *testing.T) {
 		require.ErrorIs(t, err, fencelock.ErrHeld)
 		r := <-here
 		require.NoError(t, r.err)
-		require.Equal(t, 5*ttl, time.Since(start))
+		require.Equal(t, 5*ttl+defaultBackoffMax, time.Since(start), "and then the process steps back")
 		require.Equal(t, 2, s.count("try"), "other processes had their turn")
 		free(t, r.k)
 	})

@@ -46,6 +46,9 @@ func (l *Locker) startLeaseLocked(e *entry, r Request, g Grant, now time.Time) {
 	s.endForNewcomers, s.endForEarlier = l.turnLocked(g.TTL, now)
 	e.state, e.lease, e.cancelAttempt = leased, s, nil
 	e.heldElsewhere, e.heldBy, e.expiredGrants = false, "", 0
+	if e.streakStart.IsZero() {
+		e.streakStart = now
+	}
 	l.scheduleRenewalLocked(s)
 	if g.Life != nil {
 		s.unwatch = context.AfterFunc(g.Life, func() {

@@ -160,9 +160,7 @@ func (k *lock) Release(ctx context.Context) error {
 	// the very lease that we are releasing.
 	l.endLeaseLocked(s)
 	k.state, e.state = lockReleasing, releasing
-	if l.queuer == nil && e.firstLocked() != nil {
-		e.yieldFor = l.handover.value // otherwise a polling process would hardly ever get the lock
-	}
+	e.justReleased = true
 	l.tasks.Add(1)
 	l.mu.Unlock()
 	defer l.tasks.Done()

@@ -142,6 +142,7 @@ func (l *Locker) waitForLock(name string, w *waiter) error {
 		defer cancel()
 	}
 	w.try = w.try || w.settings.Once
+	w.deadline, _ = ctx.Deadline()
 	for {
 		if err := l.waitOnce(ctx, name, w); err != errLostUnseen {
 			return err

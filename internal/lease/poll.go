@@ -20,17 +20,13 @@ type poller struct {
 
 // pause waits until it is time for the next attempt, or until ctx ends.
 func (p *poller) pause(ctx context.Context, refused bool) {
-	p.l.mu.Lock()
-	w, yieldFor, heldFor := p.e.firstLocked(), p.e.yieldFor, p.e.heldForLocked(time.Now())
-	p.e.yieldFor = 0
-	p.l.mu.Unlock()
-	if w == nil {
+	if !refused {
 		return
 	}
-	if yieldFor > 0 {
-		_ = backoff.Sleep(ctx, yieldFor)
-	}
-	if !refused {
+	p.l.mu.Lock()
+	w, heldFor := p.e.firstLocked(), p.e.heldForLocked(time.Now())
+	p.l.mu.Unlock()
+	if w == nil {
 		return
 	}
 	if p.l.waker != nil && p.wake == nil && p.subscribe(ctx) {
