@@ -1,0 +1,137 @@
+package file
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/fencelock/fencelock"
+)
+
+// Fence protects files from holders that have lost their lock. It implements [fencelock.Fence],
+// with the path of a file as the name. The zero value is ready to use, and safe for concurrent use.
+//
+// The path must name a regular file, or a missing one in a directory that exists. A symbolic link
+// is refused, because it would have another fence than its target. Keep the directory PATH.fence
+// as long as the file.
+//
+// No call waits for another one. A context cannot interrupt a system call that hangs.
+type Fence struct {
+	beforeRename func() // lets tests hold a write back between its check and its effect
+}
+
+var _ fencelock.Fence = Fence{}
+
+// Admit implements [fencelock.Fence]. When it has returned nil, no call of [Fence.Replace] with a
+// lower token can change the file any more, even if that call has already begun. Call it before
+// you read the file.
+func (Fence) Admit(ctx context.Context, path string, t fencelock.Token) error {
+	return withDraft(ctx, path, t, func(d *draft) error { return d.explain(os.Remove(d.Name())) })
+}
+
+// Replace admits t, calls write, and atomically replaces the file with what write has written. If a
+// greater token is admitted before that, the error is a [*fencelock.StaleError].
+//
+// After nil, the new content is synced to the disk. After an error, the file is unchanged, unless
+// the error says that only the last sync has failed. A failed write to w makes Replace fail even if
+// write ignores it.
+//
+// The file keeps its mode and group, and its owner if the process may set it. It does not keep
+// ACLs, extended attributes or other hard links. A new file gets the mode 0666 less the umask.
+func (f Fence) Replace(ctx context.Context, path string, t fencelock.Token, write func(w io.Writer) error) error {
+	if write == nil {
+		return fmt.Errorf("fencelock: fence %q: the function that writes is nil", path)
+	}
+	return withDraft(ctx, path, t, func(d *draft) error {
+		if err := d.fill(write); err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if f.beforeRename != nil {
+			f.beforeRename()
+		}
+		if err := os.Rename(d.Name(), path); err != nil {
+			return d.explain(err)
+		}
+		if err := syncDir(parent(path)); err != nil {
+			return fmt.Errorf("the file was replaced, but the last sync failed: %w", err)
+		}
+		return nil
+	})
+}
+
+// withDraft admits t and calls finish, which must rename or remove the draft. Only its success
+// proves that t was not stale: a listing is no snapshot, and can miss both a marker that is being
+// removed and the greater one that replaces it. But whoever removes that marker has removed our
+// draft before.
+func withDraft(ctx context.Context, path string, t fencelock.Token, finish func(*draft) error) error {
+	d, err := newDraft(ctx, path, t)
+	if err == nil {
+		defer d.discard()
+		if err = d.supersede(); err == nil {
+			err = finish(d)
+		}
+	}
+	if err != nil && !errors.Is(err, fencelock.ErrStale) {
+		return fmt.Errorf("fencelock: fence %q: %w", path, err)
+	}
+	return err
+}
+
+// fill writes the content of the draft, gives it the mode of the file, and syncs it.
+func (d *draft) fill(write func(io.Writer) error) error {
+	w := bufio.NewWriter(d.File) // keeps the first error for Flush
+	if err := write(w); err != nil {
+		return err
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	if d.old != nil {
+		if err := copyAccess(d.File, d.old); err != nil {
+			return err
+		}
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+// inspect describes the file at path. It returns nil if there is none yet.
+func inspect(path string) (fs.FileInfo, error) {
+	if _, base := filepath.Split(path); base == "" {
+		return nil, errors.New("the path does not name a file")
+	}
+	info, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case info.Mode()&fs.ModeSymlink != 0:
+		return nil, errors.New("it is a symbolic link; pass the path of its target")
+	case !info.Mode().IsRegular():
+		return nil, errors.New("it is not a regular file")
+	}
+	return info, nil
+}
+
+// parent returns the directory that contains path. filepath.Dir would drop "link/..", which the
+// kernel resolves differently.
+func parent(path string) string {
+	dir, _ := filepath.Split(path)
+	return dir + "."
+}
+
+func syncDir(path string) error {
+	dir, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
