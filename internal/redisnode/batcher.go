@@ -3,6 +3,7 @@ package redisnode
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -17,7 +18,8 @@ const (
 // batcher sends calls to one server. It sends a call at once unless maxSenders pipelines are already on their way. Then
 // calls gather in the queue, and the next pipeline takes all of them.
 type batcher struct {
-	node *Node
+	node      *Node
+	reachable atomic.Bool // the server has replied to the last round trip, see reach
 
 	mu         sync.Mutex
 	queue      []*request
@@ -28,38 +30,26 @@ type batcher struct {
 // sender is a goroutine that sends one pipeline after the other.
 type sender struct{ sentAt time.Time }
 
+func newBatcher(n *Node) *batcher { return &batcher{node: n, senders: make(map[*sender]struct{})} }
+
 // submit hands requests to the batcher of their server.
 func (n *Node) submit(requests ...*request) {
 	if n.cluster == nil {
-		n.batcherFor("").add(requests...)
+		n.only.add(requests...)
 		return
 	}
-	// Each master of a cluster has its own batcher, so that one that hangs does not delay the calls to the others.
-	// Finding the master may load the map of the cluster over the network.
+	// Each master has its own batcher, so that one that hangs does not delay the calls to the others.
 	n.Go(func() {
-		byMaster := make(map[string][]*request)
+		byMaster := make(map[*batcher][]*request)
 		for _, r := range requests {
-			addr := ""
-			if master, err := n.cluster.MasterForKey(context.WithoutCancel(r.ctx), r.words[0].(string)); err == nil {
-				addr = master.Options().Addr
-			} // otherwise the call itself will report the error
-			byMaster[addr] = append(byMaster[addr], r)
+			if b := n.route(r); b != nil {
+				byMaster[b] = append(byMaster[b], r)
+			}
 		}
-		for addr, rs := range byMaster {
-			n.batcherFor(addr).add(rs...)
+		for b, rs := range byMaster {
+			b.add(rs...)
 		}
 	})
-}
-
-func (n *Node) batcherFor(addr string) *batcher {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	b := n.batchers[addr]
-	if b == nil {
-		b = &batcher{node: n, senders: make(map[*sender]struct{})}
-		n.batchers[addr] = b
-	}
-	return b
 }
 
 func (b *batcher) add(requests ...*request) {
@@ -105,7 +95,7 @@ func (b *batcher) nextBatchLocked() (batch []*request) {
 // send sends batches until nothing is queued, or until another sender has replaced this one.
 func (b *batcher) send(s *sender, batch []*request) {
 	for len(batch) > 0 {
-		b.node.send(batch)
+		b.node.watchMaster(func() bool { return b.reach(batch...) && b.roundTrip(batch) })
 		b.mu.Lock()
 		if _, ok := b.senders[s]; !ok {
 			b.mu.Unlock()
@@ -132,9 +122,32 @@ func (b *batcher) replaceStuckSenders() {
 	b.startSendersLocked()
 }
 
-// send makes the calls of a batch in one round trip. Some need a second one: those of scripts that the server does not know
-// yet, and those that it has refused because it is a replica now.
-func (n *Node) send(batch []*request) {
+// reach reports whether the requests can be sent. Otherwise it finishes them.
+//
+// The client reports only the error of its last try, so we cannot know whether a call that failed was
+// sent. Therefore a PING goes first unless the server has replied the last time. While the server is
+// away, calls then fail without being sent, and nobody has to clean up after them.
+func (b *batcher) reach(requests ...*request) bool {
+	if b.reachable.Load() {
+		return true
+	}
+	ctx := context.WithoutCancel(requests[0].ctx)
+	err := requests[0].server.Process(ctx, redis.NewCmd(ctx, "ping"))
+	if isReply(err) && !begins(err, unavailable...) { // NOPERM will do
+		b.reachable.Store(true)
+		return true
+	}
+	for _, r := range requests {
+		b.node.finish(r, nil, err)
+	}
+	return false
+}
+
+// roundTrip makes the calls of a batch, and reports whether the server has served all of them. Some
+// need a second round trip: those of scripts that the server does not know yet, and those that it
+// has refused because it has become a replica.
+func (b *batcher) roundTrip(batch []*request) bool {
+	n, served := b.node, true
 	for len(batch) > 0 {
 		cmds := make([]*redis.Cmd, len(batch))
 		now := time.Now()
@@ -142,6 +155,7 @@ func (n *Node) send(batch []*request) {
 			if r.sentAt.IsZero() {
 				r.sentAt = now
 			}
+			r.maybeSent.Store(true)
 			cmds[i] = r.command()
 		}
 		var failed error
@@ -154,6 +168,7 @@ func (n *Node) send(batch []*request) {
 			}
 			_, failed = pipe.Exec(context.Background())
 		}
+		b.reachable.Store(isReply(failed))
 		var again []*request
 		for i, r := range batch {
 			value, err := cmds[i].Result()
@@ -162,11 +177,13 @@ func (n *Node) send(batch []*request) {
 			}
 			if r.needsText(err) || len(batch) > 1 && r.mayFindPrimary(err) {
 				again = append(again, r)
-			} else {
-				r.finish(value, err)
-				n.direct.quick.Store(time.Since(r.sentAt) < quickReply)
+				continue
 			}
+			served = served && isServed(err)
+			n.direct.quick.Store(isReply(err) && time.Since(r.sentAt) < quickReply)
+			n.finish(r, value, err)
 		}
 		batch = again
 	}
+	return served
 }

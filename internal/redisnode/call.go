@@ -4,10 +4,8 @@ import (
 	"context"
 	"crypto/sha1"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -17,7 +15,9 @@ import (
 )
 
 // Script is a Lua script. It must be idempotent, because the client may send a call several times.
-type Script struct{ text, hash string }
+type Script struct {
+	text, hash any // strings, converted once for all commands
+}
 
 // NewScript returns a script with this text.
 func NewScript(text string) *Script {
@@ -44,6 +44,8 @@ func (s *Script) Call(keys []string, args ...string) Call {
 	return Call{s, len(keys), words}
 }
 
+func (c Call) firstKey() string { return c.words[0].(string) }
+
 // Result says how a call ended.
 type Result struct {
 	Value  any
@@ -56,17 +58,6 @@ type Result struct {
 	Repeated bool
 
 	Replicas int // how many replicas have confirmed it, see RunAndWait
-}
-
-// temporaryErrors are the beginnings of server errors that go away by themselves.
-var temporaryErrors = []string{"LOADING", "TRYAGAIN", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "BUSY", "max number of clients"}
-
-// IsAnswer reports whether err is the server's own error, such as NOPERM or WRONGTYPE, and does not go away by itself.
-// Then there is no point in repeating the call.
-func IsAnswer(err error) bool {
-	var answer redis.Error
-	return errors.As(err, &answer) && !errors.Is(err, redis.Nil) &&
-		!slices.ContainsFunc(temporaryErrors, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }
 
 // Words returns the words of the reply, which must be at least so many.
@@ -98,7 +89,7 @@ func Millis(s string) time.Duration {
 
 // Run makes one call. It returns when the call has ended or when ctx ends.
 func (n *Node) Run(ctx context.Context, c Call) Result {
-	r := newRequest(ctx, c)
+	r := n.newRequest(ctx, c)
 	if ctx.Err() == nil && n.runDirectly(r) {
 		return r.result
 	}
@@ -113,7 +104,7 @@ func (n *Node) Run(ctx context.Context, c Call) Result {
 func (n *Node) RunAll(ctx context.Context, calls []Call) []Result {
 	requests := make([]*request, len(calls))
 	for i, c := range calls {
-		requests[i] = newRequest(ctx, c)
+		requests[i] = n.newRequest(ctx, c)
 	}
 	if ctx.Err() == nil && len(calls) > 0 {
 		n.submit(requests...)
@@ -136,6 +127,7 @@ const (
 type request struct {
 	Call
 	ctx    context.Context // of the caller, for the hooks of the client
+	server Client          // the client, or in a cluster that of the master
 	state  atomic.Int32
 	done   chan struct{} // closed when result is set
 	result Result
@@ -143,13 +135,11 @@ type request struct {
 	byText bool // the server does not know the script, so the next command brings its text
 	again  bool // see mayFindPrimary
 
-	// encoded is set when the client asks for the bytes of the call. Without them, it cannot send the call. Nothing depends
-	// on when or how often it asks, because some clients do so long before they send, or twice.
-	encoded atomic.Bool
+	maybeSent atomic.Bool // the client has got the call, and may have had a connection for it
 }
 
-func newRequest(ctx context.Context, c Call) *request {
-	return &request{Call: c, ctx: ctx, done: make(chan struct{})}
+func (n *Node) newRequest(ctx context.Context, c Call) *request {
+	return &request{Call: c, ctx: ctx, server: n.client, done: make(chan struct{})}
 }
 
 func (r *request) wait(ctx context.Context) Result {
@@ -159,7 +149,7 @@ func (r *request) wait(ctx context.Context) Result {
 	case <-ctx.Done():
 	}
 	if r.state.CompareAndSwap(queued, abandoned) {
-		return Result{Err: ctx.Err(), Unsent: !r.encoded.Load()}
+		return Result{Err: ctx.Err(), Unsent: !r.maybeSent.Load()}
 	}
 	select {
 	case <-r.done: // both have happened, and a result is worth more
@@ -173,17 +163,20 @@ func (r *request) wait(ctx context.Context) Result {
 // cannot follow a repetition after a timeout.
 const surelySentOnce = 30 * time.Millisecond
 
-func (r *request) finish(value any, err error) {
+func (n *Node) finish(r *request, value any, err error) {
+	if _, single := n.client.(singleClient); single && err != nil && begins(err, "MOVED ") {
+		err = fmt.Errorf("%w: %w", errNeedsCluster, err)
+	}
 	r.result.Value, r.result.Err, r.result.SentAt = value, err, r.sentAt
-	r.result.Repeated = time.Since(r.sentAt) > surelySentOnce
-	r.result.Unsent = err != nil && !r.encoded.Load()
+	r.result.Repeated = r.maybeSent.Load() && time.Since(r.sentAt) > surelySentOnce
+	r.result.Unsent = err != nil && !r.maybeSent.Load()
 	close(r.done)
 }
 
 // needsText reports whether err says that the server does not know the script, and arranges that the next command brings
 // the text.
 func (r *request) needsText(err error) bool {
-	if err == nil || r.byText || !strings.HasPrefix(err.Error(), "NOSCRIPT") {
+	if err == nil || r.byText || !begins(err, "NOSCRIPT") {
 		return false
 	}
 	r.byText = true
@@ -193,37 +186,21 @@ func (r *request) needsText(err error) bool {
 // mayFindPrimary reports, once, whether err says that the server has become a replica. Then go-redis looks for the new primary
 // and sends the command again, but in a pipeline it sees only the error of the first one.
 func (r *request) mayFindPrimary(err error) bool {
-	if r.again || !redis.HasErrorPrefix(err, "READONLY") {
+	if r.again || !begins(err, "READONLY") {
 		return false
 	}
 	r.again = true
 	return true
 }
 
-// command returns a new command for the client.
+// command returns a new command for the client. It is what EvalSha or Eval would send, so hooks can
+// treat it like any other.
 func (r *request) command() *redis.Cmd {
-	verb := "evalsha"
-	if r.byText {
-		verb = "eval"
-	}
 	args := make([]any, 0, 3+len(r.words))
-	return redis.NewCmd(r.ctx, append(append(args, verb, (*scriptArgument)(r), r.keys), r.words...)...)
-}
-
-// scriptArgument is the argument that names the script. It notices when the client asks for its bytes.
-type scriptArgument request
-
-// MarshalBinary implements encoding.BinaryMarshaler for the client.
-func (a *scriptArgument) MarshalBinary() ([]byte, error) {
-	a.encoded.Store(true)
-	if a.byText {
-		return []byte(a.script.text), nil
+	if r.byText {
+		args = append(args, "eval", r.script.text, r.keys)
+	} else {
+		args = append(args, "evalsha", r.script.hash, r.keys)
 	}
-	return []byte(a.script.hash), nil
-}
-
-// String implements fmt.Stringer for hooks of the client that log commands, and for wrappers that send them as text.
-func (a *scriptArgument) String() string {
-	text, _ := a.MarshalBinary()
-	return string(text)
+	return redis.NewCmd(r.ctx, append(args, r.words...)...)
 }

@@ -35,6 +35,7 @@ func endedContext() context.Context {
 }
 
 func TestClientsThatCannotWorkAreRefused(t *testing.T) {
+	t.Parallel()
 	for _, client := range []Client{nil, (*redis.Client)(nil), (*redis.ClusterClient)(nil)} {
 		_, err := New(client)
 		require.ErrorContains(t, err, "nil")
@@ -48,6 +49,7 @@ func TestClientsThatCannotWorkAreRefused(t *testing.T) {
 }
 
 func TestTheTextOfAScriptIsSentOnlyOnce(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	n := open(t, dial(t, s.Addr()))
 	repeated := 0 // calls whose reply was so slow that they may have been sent twice
@@ -78,6 +80,7 @@ func TestTheTextOfAScriptIsSentOnlyOnce(t *testing.T) {
 }
 
 func TestAnErrorBelongsToOneCall(t *testing.T) {
+	t.Parallel()
 	s := testserver.SharedRedis(t)
 	n := open(t, dial(t, s.Addr()))
 	key := testserver.Prefix(t) + "list"
@@ -96,6 +99,7 @@ func TestAnErrorBelongsToOneCall(t *testing.T) {
 
 // After a planned failover behind a name, go-redis notices only from the first reply of a pipeline that it must connect again.
 func TestEveryCallOfAPipelineFindsTheNewPrimary(t *testing.T) {
+	t.Parallel()
 	old, primary := testserver.StartRedis(t), testserver.StartRedis(t)
 	var addr atomic.Value
 	addr.Store(old.Addr())
@@ -116,23 +120,8 @@ func TestEveryCallOfAPipelineFindsTheNewPrimary(t *testing.T) {
 	require.Equal(t, "2", primary.Do("GET", "k"))
 }
 
-func TestErrorsThatGoAwayAreNoAnswers(t *testing.T) {
-	s := testserver.SharedRedis(t)
-	n := open(t, dial(t, s.Addr(), func(o *redis.Options) { o.MaxRetries = -1 }))
-	for text, answer := range map[string]bool{
-		"TRYAGAIN later": false, "LOADING the data": false, "ERR max number of clients reached": false,
-		"NOPERM no": true, "READONLY replica": true, "MINE no": true,
-	} {
-		r := n.Run(long(t), NewScript(fmt.Sprintf("return redis.error_reply(%q)", text)).Call([]string{"k"}))
-		require.ErrorContains(t, r.Err, text)
-		require.Equal(t, answer, IsAnswer(r.Err), text)
-	}
-	require.False(t, IsAnswer(nil))
-	require.False(t, IsAnswer(redis.Nil))
-	require.False(t, IsAnswer(context.Canceled))
-}
-
 func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	n := open(t, struct{ Client }{dial(t, p.Addr())}) // so that all calls take the usual way
@@ -150,6 +139,7 @@ func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
 	// The call is sent, then the connection is cut, and the client's retries find no server. So its error is that no
 	// connection could be made, and yet the script may have run.
 	p.Heal()
+	eventually(t, func() bool { return n.Run(ctx, echo.Call([]string{"k"}, "x")).Err == nil }, "the client dials again")
 	trap := p.Hold(testserver.Named("EVALSHA"))
 	result := make(chan Result, 1)
 	go func() { result <- n.Run(ctx, echo.Call([]string{"k"}, "x")) }()
@@ -159,7 +149,9 @@ func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
 	r = <-result
 	require.Error(t, r.Err)
 	require.False(t, r.Unsent, "%v", r.Err)
+	require.True(t, n.Run(ctx, echo.Call([]string{"k"}, "x")).Unsent, "the server is known to be away")
 	p.Heal()
+	eventually(t, func() bool { return n.Run(ctx, echo.Call([]string{"k"}, "x")).Err == nil }, "the client dials again")
 
 	// The server has refused the hash, and the caller leaves while the text is on its way.
 	for range 2 {
@@ -177,6 +169,7 @@ func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
 
 // A call in the goroutine of its caller has been sent, even if the caller leaves while the call waits to be made again.
 func TestACallWithAShortTimeoutMayHaveBeenSent(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	n := open(t, dial(t, p.Addr()))
@@ -185,7 +178,7 @@ func TestACallWithAShortTimeoutMayHaveBeenSent(t *testing.T) {
 			return n.Run(long(t), echo.Call([]string{"k"}, "x")).Err == nil && n.direct.quick.Load()
 		}, "the server is quick")
 		eventually(t, func() bool {
-			return !n.batcherFor("").busy() && n.direct.client.PoolStats().IdleConns > 0
+			return !n.only.busy() && n.direct.client.PoolStats().IdleConns > 0
 		}, "the next call can run in this goroutine")
 		ctx, cancel := context.WithCancel(context.Background())
 		trap := p.Hold(testserver.CancelAtScript(cancel))
@@ -201,6 +194,7 @@ func TestACallWithAShortTimeoutMayHaveBeenSent(t *testing.T) {
 }
 
 func TestCallsEndWithTheirContext(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	n := open(t, dial(t, s.Addr()))
 	require.NoError(t, n.Run(long(t), echo.Call([]string{"k"}, "x")).Err)
@@ -232,6 +226,7 @@ func TestCallsEndWithTheirContext(t *testing.T) {
 }
 
 func TestHungConnectionsDelayNoOtherCalls(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	n := open(t, dial(t, p.Addr()))
@@ -262,6 +257,7 @@ func TestHungConnectionsDelayNoOtherCalls(t *testing.T) {
 }
 
 func TestRepliesReachTheirCallers(t *testing.T) {
+	t.Parallel()
 	s := testserver.SharedRedis(t)
 	n := open(t, dial(t, s.Addr()))
 	var all sync.WaitGroup
@@ -285,11 +281,12 @@ func TestRepliesReachTheirCallers(t *testing.T) {
 	}
 	all.Wait()
 	require.NoError(t, n.Wait(long(t)))
-	require.Empty(t, n.batcherFor("").senders)
-	require.Empty(t, n.batcherFor("").queue)
+	require.Empty(t, n.only.senders)
+	require.Empty(t, n.only.queue)
 }
 
 func TestRunAndWaitCountsTheReplicas(t *testing.T) {
+	t.Parallel()
 	pair := testserver.RedisPair(t)
 	n := open(t, dial(t, pair.Primary.Addr()))
 	r := n.RunAndWait(long(t), incr.Call([]string{"k"}), 1, 2*time.Second)

@@ -1,21 +1,27 @@
 package redisnode
 
 import (
-	"context"
+	"errors"
+	"net"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// A call that is made while no other is under way runs in the goroutine of its caller. If it were handed over to another
-// goroutine and back, a single goroutine would get 20 % fewer locks, and each would cost the client 50 % more CPU time.
+// direct makes a call in the goroutine of its caller if no other call is under way. If it were
+// handed over to another goroutine and back, a single goroutine would get 20 % fewer locks, and
+// each would cost the client 50 % more CPU time.
 //
-// go-redis does not interrupt a read when a context ends. So such a call has a short timeout, and it is only made if the
-// server was quick the last time. It also needs a connection that is open already, because go-redis does not interrupt a TLS
-// handshake either. If it fails, the call is made again in the usual way. That is safe, because all calls can be repeated.
+// go-redis does not interrupt a read when a context ends. So such a call has a short timeout and no
+// retries, and it is only made if the server was quick the last time. If it fails, the call is made
+// again through the batcher. That is safe, because all calls can be repeated.
+//
+// Any call may have to open a connection. Only the plain dialer of go-redis is known to obey the
+// context: its TLS handshake and its questions to a sentinel do not. Other clients have no direct
+// path.
 type direct struct {
-	client  *redis.Client // with the short timeout; nil if the client is of another type, which may treat calls in its own way
+	client  *redis.Client // shares the pool and the hooks of the user's client; nil if there is no direct path
 	running atomic.Bool
 	quick   atomic.Bool // the server's last reply came quickly
 }
@@ -26,33 +32,45 @@ const (
 )
 
 func (d *direct) init(client Client) {
-	if c, ok := client.(*redis.Client); ok {
-		d.client = c.WithTimeout(directTimeout)
+	c, ok := client.(*redis.Client) // a wrapper may treat calls in its own way
+	if !ok || c.Options().TLSConfig != nil || !madeBy(c.Options().Dialer, "NewDialer") {
+		return
+	}
+	if clone := c.WithTimeout(directTimeout); clone.Options() != c.Options() { // the user's stay as they are
+		clone.Options().MaxRetries = 0
+		d.client = clone
 	}
 }
 
 // runDirectly tries to make a call in this goroutine. It reports whether the call has a result.
 func (n *Node) runDirectly(r *request) bool {
 	d := &n.direct
-	if d.client == nil || !d.quick.Load() || n.batcherFor("").busy() || !d.running.CompareAndSwap(false, true) {
+	if d.client == nil || !d.quick.Load() || n.only.busy() || !d.running.CompareAndSwap(false, true) {
 		return false
 	}
 	defer d.running.Store(false)
-	if d.client.PoolStats().IdleConns == 0 {
+	if d.client.PoolStats().IdleConns == 0 { // the short timeout is too short to open one
 		return false
 	}
 	r.sentAt = time.Now()
 	cmd := r.command()
-	err := d.client.Process((*untilSent)(r), cmd)
+	err := d.client.Process(r.ctx, cmd)
 	d.quick.Store(time.Since(r.sentAt) < quickReply)
-	if r.needsText(err) {
+	if err != nil && isDialError(err) { // of the only try, so nothing was sent
+		n.only.reachable.Store(false)
 		return false
 	}
-	if err != nil && !IsAnswer(err) {
+	r.maybeSent.Store(true)
+	if r.needsText(err) || !isServed(err) {
 		return false
 	}
-	r.finish(cmd.Val(), err)
+	n.finish(r, cmd.Val(), err)
 	return true
+}
+
+func isDialError(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "dial"
 }
 
 // busy reports whether calls are on their way to the server.
@@ -61,28 +79,3 @@ func (b *batcher) busy() bool {
 	defer b.mu.Unlock()
 	return len(b.senders) > 0
 }
-
-// untilSent is a context that ends as soon as a call has been sent, so that the client does not send it again by itself.
-// A context with a timeout would do the same, but setting and stopping its timer takes longer than all the rest.
-type untilSent request
-
-var closed = make(chan struct{})
-
-func init() { close(closed) }
-
-func (c *untilSent) Done() <-chan struct{} {
-	if c.encoded.Load() {
-		return closed
-	}
-	return c.ctx.Done()
-}
-
-func (c *untilSent) Err() error {
-	if c.encoded.Load() {
-		return context.Canceled
-	}
-	return c.ctx.Err()
-}
-
-func (c *untilSent) Deadline() (time.Time, bool) { return c.ctx.Deadline() }
-func (c *untilSent) Value(key any) any           { return c.ctx.Value(key) }

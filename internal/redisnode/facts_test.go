@@ -10,6 +10,7 @@ import (
 )
 
 func TestFacts(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t, "--maxmemory-policy", "allkeys-lru")
 	for _, protocol := range []int{2, 3} {
 		n := open(t, dial(t, s.Addr(), func(o *redis.Options) { o.Protocol = protocol }))

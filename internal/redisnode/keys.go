@@ -11,24 +11,56 @@ const slots = 16384
 
 // Slot returns the hash slot of key in a cluster (the cluster specification's
 // "Hash tags").
-func Slot(key string) uint16 {
-	if tag, ok := hashTag(key); ok {
-		key = tag
-	}
-	return crc16(key) % slots
-}
+func Slot(key string) uint16 { return crc16(Hashed(key)) % slots }
 
-// OwnKey returns a key for data that we keep about another key. It is in the hash slot of that key. It begins with prefix,
-// so that one rule of an ACL covers all keys of a Locker, and it ends with suffix. Different keys have different own keys.
+// OwnKey returns a key for data that we keep about another key. Different keys have different own
+// keys, and each ends with suffix.
+//
+// It begins with prefix, so that one rule of an ACL covers all keys of a Locker. It is in the hash
+// slot of key, unless prefix has a hash tag that key lacks. If prefix has an opening brace but no
+// hash tag, no key that begins with it could be put into a slot, so a hash tag comes first.
 func OwnKey(prefix, key, suffix string) string {
 	tag, tagged := hashTag(key)
-	if !tagged && !strings.Contains(key, "}") {
-		return prefix + "{" + key + "}" + suffix
-	}
-	if !tagged { // a hash tag cannot contain a closing brace, so use a number in the same slot
+	switch {
+	case tagged:
+	case !strings.Contains(key, "}"):
+		tag, key = key, ""
+	default: // a hash tag cannot contain a closing brace, so use a number in the same slot
 		tag = strconv.Itoa(numberInSlot()[Slot(key)])
 	}
+	if _, ok := hashTag(prefix); !ok && strings.Contains(prefix, "{") {
+		prefix = "{" + tag + "}" + prefix
+	}
 	return prefix + "{" + tag + "}" + key + suffix
+}
+
+// IsOwnKey reports whether OwnKey returns key for suffix and any prefix and key.
+func IsOwnKey(key, suffix string) bool {
+	rest, ok := strings.CutSuffix(key, suffix)
+	if !ok {
+		return false
+	}
+	for i := range len(rest) {
+		if rest[i] != '{' {
+			continue
+		}
+		tag, about, closed := strings.Cut(rest[i+1:], "}")
+		if about == "" {
+			about = tag
+		}
+		if closed && about != "" && OwnKey(rest[:i], about, "") == rest {
+			return true
+		}
+	}
+	return false
+}
+
+// Hashed returns the part of key that decides its shard: its hash tag, or else all of it.
+func Hashed(key string) string {
+	if tag, ok := hashTag(key); ok {
+		return tag
+	}
+	return key
 }
 
 // numberInSlot returns the lowest number in each hash slot. To search for one of them would take a millisecond each time.

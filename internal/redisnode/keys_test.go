@@ -2,7 +2,6 @@ package redisnode
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,9 +15,9 @@ var oddNames = []string{
 }
 
 func TestOwnKeysAreInTheSlotOfTheirKey(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t, "--cluster-enabled", "yes")
-	for _, prefix := range []string{"", "fencelock/", "{app}", "x{app}y", "a}b"} {
-		require.NoError(t, CheckPrefix(prefix))
+	for _, prefix := range []string{"", "fencelock/", "{app}", "x{app}y", "a}b", "app{}/", "{", "a{b", "}{"} {
 		keys := make(map[string]string)
 		for _, name := range oddNames {
 			key := prefix + name
@@ -26,14 +25,28 @@ func TestOwnKeysAreInTheSlotOfTheirKey(t *testing.T) {
 			for _, suffix := range []string{":state", ":queue"} {
 				own := OwnKey(prefix, key, suffix)
 				require.EqualValues(t, s.Do("CLUSTER", "KEYSLOT", key), s.Do("CLUSTER", "KEYSLOT", own), "%q and %q", key, own)
-				require.True(t, strings.HasPrefix(own, prefix), "%q", own)
+				require.True(t, IsOwnKey(own, suffix), "%q", own)
 				require.NotContains(t, keys, own, "of %q", key)
 				keys[own] = key
 			}
 		}
 	}
-	for _, prefix := range []string{"{", "a{b", "{}", "}{"} {
-		require.ErrorContains(t, CheckPrefix(prefix), "brace", prefix)
+}
+
+// These are stored, so they must not change.
+func TestOwnKeys(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ prefix, key, own string }{
+		{"fencelock/", "fencelock/n", "fencelock/{fencelock/n}:s"},
+		{"fencelock/", "fencelock/{a}b", "fencelock/{a}fencelock/{a}b:s"},
+		{"{app}/", "{app}/n", "{app}/{app}{app}/n:s"},
+		{"{app}/", "n", "{app}/{n}:s"},
+		{"app{}/", "n", "{n}app{}/{n}:s"},
+	} {
+		require.Equal(t, c.own, OwnKey(c.prefix, c.key, ":s"))
+	}
+	for _, key := range []string{":s", "n:s", "{}:s", "{n:s", "{a}b:s", "{a}{b}c:s", "{n}:x"} {
+		require.False(t, IsOwnKey(key, ":s"), key)
 	}
 }
 
@@ -49,6 +62,7 @@ func TestOwnKeyOfClosingBraceNeedsNoSearch(t *testing.T) {
 }
 
 func TestEachSlotHasANumber(t *testing.T) {
+	t.Parallel()
 	for slot, n := range numberInSlot() {
 		require.EqualValues(t, slot, Slot(fmt.Sprint(n)))
 	}

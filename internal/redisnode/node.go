@@ -18,15 +18,18 @@
 //
 // The client sends a command again if it gets no reply, and reports only the last error. So even if that is an
 // error of the server, an earlier copy of the call may have been run. The only thing that we know for certain is
-// that a call was never sent: it was still waiting here, or the client never asked for its bytes. Result.Unsent
-// says so. Everything else has an unknown outcome.
+// that a call was never sent: it was still waiting here, or the PING before it failed (see batcher.reach).
+// Result.Unsent says so. Everything else has an unknown outcome.
 package redisnode
 
 import (
 	"context"
 	"errors"
 	"reflect"
+	"runtime"
+	"strings"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -57,14 +60,18 @@ type (
 
 // Node is one endpoint: a server or a cluster. It is safe for concurrent use.
 type Node struct {
-	client  Client
-	cluster clusterClient // nil if the client is not one
-	direct  direct
+	client   Client
+	cluster  clusterClient // nil if the client is not one
+	sentinel bool          // the cluster client has only one master, which sentinels name
+	only     *batcher      // of a client that is no cluster client
+	direct   direct
 
-	mu       sync.Mutex
-	batchers map[string]*batcher // by address of the master in a cluster; otherwise there is one, for ""
-	running  int                 // goroutines
-	idle     chan struct{}       // closed when running becomes 0; nil if nobody waits
+	pingEvery time.Duration // of a subscription; tests shorten it
+
+	mu      sync.Mutex
+	masters map[string]*batcher // of a cluster client, by address
+	running int                 // goroutines
+	idle    chan struct{}       // closed when running becomes 0; nil if nobody waits
 }
 
 // New returns a Node for client. It sends nothing.
@@ -76,14 +83,19 @@ func New(client Client) (*Node, error) {
 		return nil, errors.New("a redis.Ring moves keys to another server when one is down, so two processes could hold the same lock; " +
 			"use the client of one server, or redlock")
 	}
-	n := &Node{client: client, batchers: make(map[string]*batcher)}
+	n := &Node{client: client, pingEvery: pingEvery, sentinel: isSentinelClient(client), masters: make(map[string]*batcher)}
+	n.only = newBatcher(n)
 	n.cluster, _ = client.(clusterClient)
 	n.direct.init(client)
 	return n, nil
 }
 
-// Cluster reports whether the client is known to talk to a cluster. Then all keys of a script must share a hash slot.
-func (n *Node) Cluster() bool { return n.cluster != nil }
+// madeBy reports whether f is a closure that the given function of go-redis has made. Nothing else
+// tells what kind of client we have. If the name changes, we only lose speed or a feature.
+func madeBy[F any](f F, function string) bool {
+	name := runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name()
+	return strings.HasPrefix(name, "github.com/redis/go-redis/") && strings.Contains(name, "."+function+".")
+}
 
 // Go runs f in a goroutine that Wait waits for.
 func (n *Node) Go(f func()) {

@@ -23,44 +23,39 @@ func (n *Node) ReadTimeout() (time.Duration, bool) {
 // passed. Result.Replicas says how many did. timeout must be shorter than the client's ReadTimeout. The call does not share
 // its pipeline, because WAIT blocks the connection.
 func (n *Node) RunAndWait(ctx context.Context, c Call, replicas int, timeout time.Duration) Result {
-	r := newRequest(ctx, c)
+	r := n.newRequest(ctx, c)
 	if ctx.Err() == nil {
 		r.state.Store(sending)
-		n.Go(func() { n.sendAndWait(r, replicas, timeout) })
+		n.Go(func() {
+			if b := n.route(r); b != nil {
+				n.watchMaster(func() bool { return b.reach(r) && b.sendAndWait(r, replicas, timeout) })
+			}
+		})
 	}
 	return r.wait(ctx)
 }
 
-func (n *Node) sendAndWait(r *request, replicas int, timeout time.Duration) {
+// sendAndWait reports whether the server has served the call.
+func (b *batcher) sendAndWait(r *request, replicas int, timeout time.Duration) bool {
 	ctx := context.WithoutCancel(r.ctx)
-	client := n.client
-	if n.cluster != nil { // it would send the WAIT, which has no key, to any node
-		master, err := n.cluster.MasterForKey(ctx, r.words[0].(string))
-		if err != nil {
-			r.finish(nil, err)
-			return
-		}
-		client = master
-	}
 	r.sentAt = time.Now()
+	r.maybeSent.Store(true)
 	for {
-		pipe := client.Pipeline()
+		pipe := r.server.Pipeline() // a cluster client would send the WAIT, which has no key, to any node
 		cmd, wait := r.command(), redis.NewIntCmd(ctx, "wait", replicas, timeout.Milliseconds())
 		_ = pipe.Process(ctx, cmd)
 		_ = pipe.Process(ctx, wait)
 		_, failed := pipe.Exec(ctx)
+		b.reachable.Store(isReply(failed))
 		value, err := cmd.Result()
-		if r.needsText(err) {
+		if r.needsText(err) { // at most once
 			continue
 		}
 		if err == nil {
 			err = failed // of the WAIT, or of a pipeline that got no connection
 		}
-		if err != nil && n.cluster != nil {
-			n.cluster.ReloadState(ctx) // the slot may have moved
-		}
 		r.result.Replicas = int(wait.Val())
-		r.finish(value, err)
-		return
+		b.node.finish(r, value, err)
+		return isServed(err)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 // after stop.
 func (n *Node) Subscribe(ctx context.Context, channel string, onMessage func(message string)) (stop func(), err error) {
 	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	s := &subscription{client: n.client, channel: channel, onMessage: onMessage, confirmed: make(chan error, 1)}
+	s := &subscription{client: n.client, channel: channel, pingEvery: n.pingEvery, onMessage: onMessage, confirmed: make(chan error, 1)}
 	n.Go(func() { s.run(life) })
 	select {
 	case err = <-s.confirmed:
@@ -40,15 +42,16 @@ func (n *Node) Subscribe(ctx context.Context, channel string, onMessage func(mes
 type subscription struct {
 	client    Client
 	channel   string
+	pingEvery time.Duration
 	onMessage func(message string)
 	confirmed chan error // the result of the first connection; capacity 1
 }
 
 // run keeps a connection open until life ends. If the first one cannot be opened, it gives up.
 func (s *subscription) run(life context.Context) {
-	first, pause := true, reconnectPause
+	first, pauses := true, backoff.Backoff{Min: reconnectPause, Max: reconnectMax}
 	onConfirmed := func() {
-		pause = reconnectPause
+		pauses.Reset()
 		if first {
 			first = false
 			s.confirmed <- nil
@@ -62,10 +65,7 @@ func (s *subscription) run(life context.Context) {
 			s.confirmed <- err
 			return
 		}
-		select {
-		case <-time.After(pause):
-			pause = min(2*pause, reconnectMax)
-		case <-life.Done():
+		if pauses.Sleep(life) != nil {
 			return
 		}
 	}
@@ -80,7 +80,7 @@ func (s *subscription) receive(life context.Context, onConfirmed func()) error {
 		return err
 	}
 	for pinged := false; ; {
-		message, err := conn.ReceiveTimeout(life, pingEvery)
+		message, err := conn.ReceiveTimeout(life, s.pingEvery)
 		var timeout net.Error
 		if errors.As(err, &timeout) && timeout.Timeout() && !pinged {
 			pinged, err = true, conn.Ping(life)

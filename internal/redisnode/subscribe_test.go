@@ -39,6 +39,7 @@ func eventually(t *testing.T, f func() bool, what string) {
 }
 
 func TestSubscribeReturnsWhenTheServerKnowsIt(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	n := open(t, dial(t, s.Addr()))
 	for i := range 50 {
@@ -55,6 +56,7 @@ func TestSubscribeReturnsWhenTheServerKnowsIt(t *testing.T) {
 }
 
 func TestSubscriptionsSurviveTheirConnection(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
 	n := open(t, dial(t, p.Addr()))
@@ -74,9 +76,11 @@ func TestSubscriptionsSurviveTheirConnection(t *testing.T) {
 }
 
 func TestASilentConnectionIsReplaced(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
 	n := open(t, dial(t, p.Addr()))
+	n.pingEvery = time.Second
 	var b inbox
 	stop, err := n.Subscribe(long(t), "c", b.receive)
 	require.NoError(t, err)
@@ -90,6 +94,7 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 }
 
 func TestSubscribeReturnsTheServersError(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
 	n := open(t, dial(t, p.Addr()))

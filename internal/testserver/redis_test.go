@@ -9,13 +9,16 @@ import (
 )
 
 func TestSharedRedisIsOneServer(t *testing.T) {
+	t.Parallel()
 	a, b := SharedRedis(t), SharedRedis(t)
 	require.Equal(t, a.Addr(), b.Addr())
 	require.Equal(t, a.Info("server")["run_id"], b.Info("server")["run_id"])
 }
 
-func TestRedisArgumentsWin(t *testing.T) {
-	r := StartRedis(t, "--appendonly", "yes", "--appendfsync", "always")
+func TestDurableRedisSurvivesAKill(t *testing.T) {
+	t.Parallel()
+	r := StartDurableRedis(t)
+	require.Equal(t, []any{"appendfsync", "always"}, r.Do("CONFIG", "GET", "appendfsync"))
 	r.Do("SET", "k", "v")
 	r.Kill()
 	require.False(t, r.Alive())
@@ -28,6 +31,7 @@ func TestRedisArgumentsWin(t *testing.T) {
 }
 
 func TestRedisWithoutPersistenceForgets(t *testing.T) {
+	t.Parallel()
 	r := StartRedis(t)
 	r.Do("SET", "k", "v")
 	addr := r.Addr()
@@ -37,6 +41,7 @@ func TestRedisWithoutPersistenceForgets(t *testing.T) {
 }
 
 func TestPausedRedisAnswersAfterResume(t *testing.T) {
+	t.Parallel()
 	r := StartRedis(t)
 	r.Do("SET", "k", "v")
 	r.Pause()
@@ -53,6 +58,7 @@ func TestPausedRedisAnswersAfterResume(t *testing.T) {
 }
 
 func TestStepClock(t *testing.T) {
+	t.Parallel()
 	r := StartRedis(t)
 	now := func() int64 {
 		n, err := strconv.ParseInt(r.Do("TIME").([]any)[0].(string), 10, 64)

@@ -31,6 +31,7 @@ func key(k string) Match {
 }
 
 func TestDropAndCutLoseExactlyOneReply(t *testing.T) {
+	t.Parallel()
 	srv := SharedRedis(t)
 	for _, protocol := range []int{2, 3} {
 		for name, start := range map[string]func(*RedisProxy, Match) *Trap{"drop": (*RedisProxy).DropReply, "cut": (*RedisProxy).CutReply} {
@@ -52,6 +53,7 @@ func TestDropAndCutLoseExactlyOneReply(t *testing.T) {
 }
 
 func TestDropReplyInAPipelineKeepsTheRepliesBefore(t *testing.T) {
+	t.Parallel()
 	ctx, p, k := context.Background(), NewRedisProxy(t, SharedRedis(t).Addr()), Prefix(t)
 	c := client(t, p.Addr(), 3)
 	require.NoError(t, c.Ping(ctx).Err())
@@ -71,6 +73,7 @@ func TestDropReplyInAPipelineKeepsTheRepliesBefore(t *testing.T) {
 }
 
 func TestHeldRequestArrivesAfterItsClientLeft(t *testing.T) {
+	t.Parallel()
 	srv := SharedRedis(t)
 	ctx, p, k := context.Background(), NewRedisProxy(t, srv.Addr()), Prefix(t)
 	c := client(t, p.Addr(), 3)
@@ -86,6 +89,7 @@ func TestHeldRequestArrivesAfterItsClientLeft(t *testing.T) {
 }
 
 func TestHeldRequestEndsWithTheProxy(t *testing.T) {
+	t.Parallel()
 	p := NewRedisProxy(t, SharedRedis(t).Addr())
 	trap := p.Hold(Named("PING"))
 	require.Error(t, client(t, p.Addr(), 3).Ping(soon(t)).Err())
@@ -94,6 +98,7 @@ func TestHeldRequestEndsWithTheProxy(t *testing.T) {
 }
 
 func TestRecordCountsAndReplays(t *testing.T) {
+	t.Parallel()
 	srv := SharedRedis(t)
 	ctx, p, k := context.Background(), NewRedisProxy(t, srv.Addr()), Prefix(t)
 	c := client(t, p.Addr(), 3)
@@ -113,6 +118,7 @@ func TestRecordCountsAndReplays(t *testing.T) {
 }
 
 func TestSwallowedRequestsAreNotRecorded(t *testing.T) {
+	t.Parallel()
 	p := NewRedisProxy(t, SharedRedis(t).Addr())
 	c := client(t, p.Addr(), 3)
 	require.NoError(t, c.Ping(context.Background()).Err())
@@ -123,6 +129,7 @@ func TestSwallowedRequestsAreNotRecorded(t *testing.T) {
 }
 
 func TestRedisProxyLetsPubSubPass(t *testing.T) {
+	t.Parallel()
 	srv := SharedRedis(t)
 	for _, protocol := range []int{2, 3} {
 		ctx, p, topic := context.Background(), NewRedisProxy(t, srv.Addr()), Prefix(t)
@@ -141,6 +148,7 @@ func TestRedisProxyLetsPubSubPass(t *testing.T) {
 }
 
 func TestPushMessagesAreNotTakenForReplies(t *testing.T) {
+	t.Parallel()
 	p, topic := NewRedisProxy(t, SharedRedis(t).Addr()), Prefix(t)
 	c, err := dialRESP(p.Addr())
 	require.NoError(t, err)
@@ -158,6 +166,7 @@ func TestPushMessagesAreNotTakenForReplies(t *testing.T) {
 }
 
 func TestRedisProxyPassesEveryType(t *testing.T) {
+	t.Parallel()
 	p := NewRedisProxy(t, StartRedis(t, "--enable-debug-command", "yes").Addr())
 	for _, protocol := range []int{2, 3} {
 		ctx, c := context.Background(), client(t, p.Addr(), protocol)

@@ -11,6 +11,7 @@ import (
 )
 
 func TestPairCutAndPromote(t *testing.T) {
+	t.Parallel()
 	ctx, p := context.Background(), RedisPair(t)
 	c := redis.NewClient(&redis.Options{Addr: p.Primary.Addr(), PoolSize: 1})
 	defer c.Close()
@@ -30,6 +31,7 @@ func TestPairCutAndPromote(t *testing.T) {
 }
 
 func TestFailOverLosesNoWriteAndKeepsConnections(t *testing.T) {
+	t.Parallel()
 	p := RedisPair(t)
 	subscriber, err := dialRESP(p.Primary.Addr())
 	require.NoError(t, err)
@@ -50,6 +52,7 @@ func TestFailOverLosesNoWriteAndKeepsConnections(t *testing.T) {
 }
 
 func TestPairFollowsAgainAfterHeal(t *testing.T) {
+	t.Parallel()
 	p := RedisPair(t)
 	p.Link.Cut()
 	p.Primary.Do("SET", "k", "1")
@@ -59,6 +62,7 @@ func TestPairFollowsAgainAfterHeal(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
@@ -89,6 +93,7 @@ func TestCluster(t *testing.T) {
 }
 
 func TestCallsCountsCommandsAlsoInScripts(t *testing.T) {
+	t.Parallel()
 	r := StartRedis(t)
 	before := r.Calls("SET")
 	r.Do("SET", "k", "v")
@@ -99,6 +104,7 @@ func TestCallsCountsCommandsAlsoInScripts(t *testing.T) {
 }
 
 func TestMonitorSeesWhatIsSent(t *testing.T) {
+	t.Parallel()
 	r := StartRedis(t)
 	m := r.Monitor()
 	odd := "a \"quoted\" \\ b\r\n\x00\xff ü [0 lua]"
@@ -113,6 +119,7 @@ func TestMonitorSeesWhatIsSent(t *testing.T) {
 }
 
 func TestClientsAreListed(t *testing.T) {
+	t.Parallel()
 	r := StartRedis(t)
 	require.True(t, poll(20*time.Second, func() bool { return len(r.Clients()) == 0 }))
 	c := client(t, r.Addr(), 3)

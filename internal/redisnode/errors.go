@@ -1,0 +1,74 @@
+package redisnode
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// Hooks of the client may wrap errors, so this file looks only at the server's own text.
+
+// The beginnings of the server's errors, without "ERR ".
+var (
+	// moving: a cluster is moving the slot to another node.
+	moving = []string{"TRYAGAIN", "ASK ", "MOVED ", "Script attempted to access a non local key"}
+
+	// unavailable: the server cannot run any script for a while.
+	unavailable = []string{"LOADING", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "BUSY", "max number of clients"}
+
+	// final: nothing changes until somebody corrects the configuration or the data.
+	final = []string{
+		"NOPERM", "The user executing the script", "ACL failure in script", // the last two: Redis 7.0, and later
+		"NOAUTH", "WRONGPASS", "AUTH ", "invalid password", "DENIED", "DB index is out of range",
+		"unknown command", "unsupported command", "CROSSSLOT",
+		"WRONGTYPE", "user_script:", "Error compiling script",
+	}
+)
+
+// errNeedsCluster is added to a redirection that the client cannot follow.
+var errNeedsCluster = errors.New("the server is part of a cluster; create the client with redis.NewClusterClient")
+
+// ServerText returns the text of the server's error in err, without "ERR " and without what hooks
+// have added. It returns "" if there is none.
+func ServerText(err error) string {
+	if err == nil || errors.Is(err, redis.Nil) {
+		return ""
+	}
+	var reply redis.Error
+	if !errors.As(err, &reply) {
+		return ""
+	}
+	return strings.TrimPrefix(reply.Error(), "ERR ")
+}
+
+func begins(err error, prefixes ...string) bool {
+	text := ServerText(err)
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+}
+
+// IsAnswer reports whether err is the server's own refusal, such as NOPERM, READONLY or the error
+// of a script, and not a sign that the server is unavailable for a moment.
+func IsAnswer(err error) bool {
+	return ServerText(err) != "" && !begins(err, unavailable...) && !IsMoving(err)
+}
+
+// IsMoving reports whether err says that a cluster is moving the keys to another node.
+func IsMoving(err error) bool { return begins(err, moving...) && !errors.Is(err, errNeedsCluster) }
+
+// IsFinal reports whether it is of no use to repeat a call that has failed with err. An error that
+// we do not know is not final, because proxies have their own ways to say that a server is away.
+func IsFinal(err error) bool {
+	return begins(err, final...) || errors.Is(err, redis.ErrClosed) || errors.Is(err, errNeedsCluster)
+}
+
+// isReply reports whether a command that ended with err got a reply.
+func isReply(err error) bool {
+	return err == nil || errors.Is(err, redis.Nil) || ServerText(err) != ""
+}
+
+// isServed reports whether a command that ended with err has found the server that has its keys.
+func isServed(err error) bool {
+	return err == nil || isReply(err) && !IsMoving(err) && !begins(err, unavailable...) && !begins(err, "READONLY")
+}
