@@ -171,7 +171,7 @@ func TestBackendsImportOnlyTheirOwnClient(t *testing.T) {
 				t.Errorf("%s imports another backend: %s", name, other)
 			}
 		}
-		if bad := without(own, ".", "internal/backoff", "internal/option", "internal/lease", "internal/redisnode", "internal/session", "internal/sqlkit", "internal/sqllease", "internal/zksession"); len(bad) > 0 {
+		if bad := without(own, ".", "internal/backoff", "internal/option", "internal/lease", "internal/redisnode", "internal/redismigrate", "internal/session", "internal/sqlkit", "internal/sqllease", "internal/zksession"); len(bad) > 0 {
 			t.Errorf("%s must not import the packages %q of this module", name, bad)
 		}
 		if bad := without(modules, append(client.brings, client.module)...); len(bad) > 0 {

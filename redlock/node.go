@@ -100,10 +100,13 @@ func (n *node) isOverloaded() bool {
 	return unresponsive < n.driver.quorum()
 }
 
-// named adds to an error which node it comes from.
-func (n *node) named(err error) error {
+// String says which node this is.
+func (n *node) String() string {
 	if addr := n.Addr(); addr != "" {
-		return fmt.Errorf("node %d (%s): %w", n.index, addr, err)
+		return fmt.Sprintf("node %d (%s)", n.index, addr)
 	}
-	return fmt.Errorf("node %d: %w", n.index, err)
+	return fmt.Sprintf("node %d", n.index)
 }
+
+// named adds to an error which node it comes from.
+func (n *node) named(err error) error { return fmt.Errorf("%v: %w", n, err) }

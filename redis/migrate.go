@@ -1,0 +1,50 @@
+package redis
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/redismigrate"
+	"github.com/fencelock/fencelock/internal/redisnode"
+)
+
+// Migration says what [Migrate] has done.
+type Migration struct {
+	Fences    int // fences that were carried over
+	Counters  int // token counters that were carried over, of locks and of [Tokens]
+	Unchanged int // old records whose present record was already up to date
+
+	// Warnings describe old records that need attention, such as those of another prefix.
+	Warnings []string
+}
+
+// Migrate carries the fences and token counters of format 1 over to the present keys; see
+// docs/upgrading.md. Without it, a fence admits tokens that it refused in format 1. Data of later
+// formats needs no migration. It accepts only the option [fencelock.Prefix]: call it once for each
+// prefix that you use.
+//
+// Stop all processes of format 1 first. Where both records exist, Migrate keeps the greater token,
+// and it leaves the old keys in place. So it is safe to run it from several processes at once, and
+// again after an error. With an error, the Migration says what was done until then.
+//
+// It scans all keys of the server, or of each master of a cluster. It fails if it may have missed
+// some, because of a failover or because hash slots were moving.
+func Migrate(ctx context.Context, client Client, opts ...fencelock.Option) (Migration, error) {
+	_, prefix, err := nodeAndPrefix("Migrate", client, opts)
+	if err != nil {
+		return Migration{}, err
+	}
+	report, err := redismigrate.Run(ctx, client, redismigrate.Plan{
+		Prefix: prefix,
+		Targets: map[*redismigrate.Kind]func(string) string{
+			redismigrate.Fence:         func(name string) string { return redisnode.OwnKey(prefix, name, fenceKey) },
+			redismigrate.LockCounter:   func(name string) string { return redisnode.OwnKey(prefix, prefix+name, stateKey) },
+			redismigrate.SourceCounter: func(name string) string { return redisnode.OwnKey(prefix, prefix+name, tokenKey) },
+		},
+	})
+	if err != nil {
+		err = fmt.Errorf("fencelock: redis.Migrate: %w", err)
+	}
+	return Migration(report), err
+}
