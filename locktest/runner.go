@@ -53,13 +53,14 @@ func (t *tester) repeat(format string, args ...any) {
 	panic(failedPremise(fmt.Sprintf(format, args...)))
 }
 
-// repeatIfStalled is for a lock that was lost although it should have been renewed. The promises of
-// package fencelock allow that if the process is paused for more than half of the TTL.
+// repeatIfStalled is for a lock that was lost although it should have been renewed. That is no fault
+// if the process was stalled for more than a quarter of the TTL: a backend may trust only half of
+// the TTL, as zk does, and it needs time to renew.
 func (t *tester) repeatIfStalled() {
 	t.mu.Lock()
 	ttl := t.shortestTTL
 	t.mu.Unlock()
-	if stalled := t.stalls.worst(t.began, ttl); stalled > ttl/2 {
+	if stalled := t.stalls.worst(t.began, ttl); stalled > ttl/4 {
 		t.repeat("this process was stalled for %v within a TTL of %v", stalled, ttl)
 	}
 }

@@ -15,7 +15,7 @@ func stalledFor(start time.Time, offsets ...[2]time.Duration) *stallDetector {
 	return d
 }
 
-func TestOnlyAStallOfHalfTheTTLExcusesALoss(t *testing.T) {
+func TestOnlyALongStallExcusesALoss(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
 		ttl     time.Duration
@@ -23,11 +23,11 @@ func TestOnlyAStallOfHalfTheTTLExcusesALoss(t *testing.T) {
 		excused bool
 	}{
 		"no stall":                  {time.Second, nil, false},
-		"a short stall":             {time.Second, [][2]time.Duration{{0, 400 * ms}}, false},
+		"a short stall":             {time.Second, [][2]time.Duration{{0, 200 * ms}}, false},
 		"a long stall":              {time.Second, [][2]time.Duration{{0, 600 * ms}}, true},
 		"a lock with a long TTL":    {longTTL, [][2]time.Duration{{0, 5000 * ms}}, false},
-		"two stalls within one TTL": {time.Second, [][2]time.Duration{{0, 300 * ms}, {400 * ms, 700 * ms}}, true},
-		"two stalls far apart":      {time.Second, [][2]time.Duration{{0, 300 * ms}, {2000 * ms, 2300 * ms}}, false},
+		"two stalls within one TTL": {time.Second, [][2]time.Duration{{0, 200 * ms}, {400 * ms, 600 * ms}}, true},
+		"two stalls far apart":      {time.Second, [][2]time.Duration{{0, 200 * ms}, {2000 * ms, 2200 * ms}}, false},
 		"a stall before the run":    {time.Second, [][2]time.Duration{{-900 * ms, 100 * ms}}, false},
 	} {
 		began := time.Now().Add(-time.Minute)
