@@ -207,20 +207,15 @@ func ExampleWait() {
 	// Output: true false
 }
 
-// The lock is held for longer than its TTL, because it is renewed three times a second.
+// If the holder dies, others wait for a minute at most. As long as it lives, the lock is renewed.
 func ExampleTTL() {
-	locker := newLocker(mem.NewServer(), fencelock.TTL(time.Second))
+	locker := newLocker(mem.NewServer(), fencelock.TTL(time.Minute))
 	ctx := context.Background()
 	lock, _ := locker.Acquire(ctx, "a")
-	select {
-	case <-lock.Lost():
-		fmt.Println(lock.Err())
-	case <-time.After(1200 * time.Millisecond):
-		fmt.Println("still held")
-	}
+	fmt.Println("held for about", lock.Valid().Round(time.Minute), "even without a renewal")
 	fmt.Println(lock.Release(ctx))
 	// Output:
-	// still held
+	// held for about 1m0s even without a renewal
 	// <nil>
 }
 

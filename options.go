@@ -10,9 +10,10 @@ import (
 // Option changes how a [Locker] or a single call works. Give it to New of a backend, or to Acquire,
 // TryAcquire or [WithLock]. For a call, its own options override those of New.
 //
-// Options are checked before anything is sent. An option that has no meaning where it is given is
-// refused. There are three exceptions: TryAcquire ignores Wait, and Backoff and Passes are ignored
-// by backends that do not poll, or do not pass locks on.
+// Options are checked before anything is sent. A duration that is too long for the backend's server
+// is refused, and so is an option that has no meaning where it is given. There are three exceptions:
+// TryAcquire ignores Wait, and Backoff and Passes are ignored by backends that do not poll, or do not
+// pass locks on.
 type Option func(*option.Set)
 
 // TTL sets how long the server keeps a lock whose holder no longer renews it, for example because
@@ -38,6 +39,7 @@ func Wait(max time.Duration) Option {
 // Backoff sets the shortest and the longest pause between two attempts of a waiting process, if the
 // backend has to be polled. The default is 5 ms to 250 ms. The pauses double from min to max and
 // are randomised. A pause never lasts longer than the holder can keep the lock without renewing it.
+// A value below a microsecond lacks its unit, and counts as a millisecond.
 func Backoff(min, max time.Duration) Option {
 	return func(s *option.Set) { s.BackoffMin, s.BackoffMax = min, max; s.Give(option.Backoff) }
 }
@@ -116,9 +118,10 @@ func Passes(n int) Option {
 // Prefix sets the text that is put before each name to form the key, row or node at the server. The
 // default is "fencelock/". It is for New only.
 //
-// Two Lockers of one backend exclude each other if prefix and name together give the same text. So
-// the prefix "a" with the name "/x" is the same lock as the prefix "a/" with the name "x". Two
-// services never share a lock if neither of their prefixes begins with the other one.
+// All users of a lock need the same prefix and the same name. Do not move text from one to the other:
+// depending on the backend, the prefix "a" with the name "/x" and the prefix "a/" with the name "x"
+// are two locks, or one lock with two token counters. Two services never share a lock if neither of
+// their prefixes begins with the other one.
 func Prefix(p string) Option {
 	return func(s *option.Set) { s.Prefix = p; s.Give(option.Prefix) }
 }
@@ -167,6 +170,10 @@ type Event struct {
 	// Dropped is the number of events that were dropped directly before this one, because the
 	// function given to Observe was too slow.
 	Dropped int
+	// Abandoned is true for an EventAcquire if the caller's ctx has ended the wait. Err then matches
+	// the error of that ctx. If Err matches context.DeadlineExceeded although Abandoned is false, the
+	// server has not answered in time.
+	Abandoned bool
 }
 
 // EventKind says what an [Event] reports.

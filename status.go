@@ -50,7 +50,9 @@ type Breaker interface {
 	// nothing, and the present holder keeps the lock. In both cases it returns nil.
 	//
 	// t can be any token of the grant: the one that Status returns, or the token of any goroutine
-	// that the lock was passed on to. If the lock is shared, Break ends all shared locks.
+	// that the lock was passed on to. If the lock is shared, Break ends all shared locks. The
+	// server knows only their latest token: after [MinToken] has raised it, the token of an earlier
+	// sharer counts as that of a grant that has ended. So take the token of a shared lock from Status.
 	//
 	// The holder notices the loss like any other: within a second, or at its next renewal. If it
 	// releases the lock before that, Release returns a *[LostError], unless it passes the lock on

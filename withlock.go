@@ -3,10 +3,9 @@ package fencelock
 import (
 	"context"
 	"errors"
-	"fmt"
-	"reflect"
-	"sync/atomic"
 	"time"
+
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // releaseTimeout limits how long WithLock waits for the answer to its release.
@@ -35,9 +34,12 @@ const releaseTimeout = 5 * time.Second
 //
 // If fn calls WithLock again for the same Locker and name, that call returns an error at once,
 // because it could wait for itself forever. The error does not match [ErrHeld], because nobody
-// else is doing the work. WithLock recognises the nesting by the Locker, the name, and a ctx that
-// is derived from the one of fn. So it also refuses goroutines that fn has started, as long as fn
-// runs. If a goroutine should wait until fn has returned, give it the ctx of the outer WithLock.
+// else is doing the work. A call with Wait(0) does not wait, so it makes its attempt as usual.
+//
+// WithLock recognises the nesting by the Locker, the name, and a ctx that ends with the one of fn. So
+// it also refuses goroutines that fn has started, as long as fn runs. If a goroutine should wait until
+// fn has returned, give it [context.WithoutCancel] of that ctx. Such a detached ctx is not checked:
+// if fn itself waits with it, it waits forever. A Locker and a wrapper around it count as two Lockers.
 // Acquire and TryAcquire do not notice nesting.
 func WithLock(ctx context.Context, l Locker, name string,
 	fn func(ctx context.Context, token Token) error, opts ...Option,
@@ -48,24 +50,24 @@ func WithLock(ctx context.Context, l Locker, name string,
 	case fn == nil:
 		return errors.New("fencelock: WithLock: the function is nil")
 	}
-	return withLock(ctx, l, name, func(ctx context.Context, lock Lock) error { return fn(ctx, lock.Token()) }, opts)
+	return withLock(ctx, l, name, fn, opts, nil)
 }
 
-// withLock is WithLock for a function that needs the lock itself.
-func withLock(ctx context.Context, l Locker, name string, fn func(ctx context.Context, lock Lock) error, opts []Option) (err error) {
-	outer, _ := ctx.Value(sectionKey{}).(*section)
-	s := &section{outer: outer, locker: l, name: name}
-	if wrapper, ok := l.(interface{ Unwrap() Locker }); ok { // package elect wraps the Locker
-		s.locker = wrapper.Unwrap()
-	}
-	if outer.holds(s.locker, name) {
-		return nestedError(name)
+// withLock is WithLock without the checks of its arguments. If unused is not nil and reports true
+// after fn has returned, no work has run under the lock, and MinHold does not apply.
+func withLock(ctx context.Context, l Locker, name string,
+	fn func(ctx context.Context, token Token) error, opts []Option, unused func() bool,
+) (err error) {
+	if err = checkNesting(ctx, l, name, opts); err != nil {
+		return err
 	}
 	lock, err := l.Acquire(ctx, name, opts...)
 	if err != nil {
 		return err
 	}
+	s := &section{outer: sectionOf(ctx), locker: identity(l), name: name, lock: lock}
 	inner, cancel := context.WithCancelCause(context.WithValue(ctx, sectionKey{}, s))
+	s.ctx = inner
 	stop := afterLost(lock, func() {
 		s.over.Store(true)
 		cancel(lock.Err())
@@ -75,16 +77,15 @@ func withLock(ctx context.Context, l Locker, name string, fn func(ctx context.Co
 		stop()
 		cancel(nil) // goroutines that fn has started must stop before others can get the lock
 		// The caller's ctx may have ended, but the lock must be released.
-		detached, done := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-		released := lock.Release(detached)
+		release, done := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+		if unused != nil && unused() {
+			release = option.CancelMinHold(release)
+		}
+		released := lock.Release(release)
 		done()
 		err = result(err, released)
 	}()
-	return fn(inner, lock)
-}
-
-func nestedError(name string) error {
-	return fmt.Errorf("fencelock: WithLock %q is called inside another WithLock for the same lock, and could wait for itself forever", name)
+	return fn(inner, lock.Token())
 }
 
 // result returns the error of WithLock, given the errors of its function and of Release.
@@ -124,29 +125,6 @@ func finished(released error) error {
 	return &e
 }
 
-// section is a critical section: a running call of WithLock. The ctx of its function refers to it,
-// so that a nested call can see that it would wait for the outer one.
-type section struct {
-	outer  *section // the call around this one, or nil
-	locker Locker
-	name   string
-	over   atomic.Bool // the function has returned, or the lock is lost
-}
-
-type sectionKey struct{}
-
-// holds reports whether s, or a call around it, holds the lock name of l.
-func (s *section) holds(l Locker, name string) bool {
-	for ; s != nil; s = s.outer {
-		// Comparing interfaces panics if their values cannot be compared. A wrapper may be such a
-		// value.
-		if s.name == name && !s.over.Load() && reflect.ValueOf(l).Comparable() && s.locker == l {
-			return true
-		}
-	}
-	return false
-}
-
 // afterLost arranges for f to run in its own goroutine once lock is lost, and returns a function
 // that cancels this.
 //
@@ -154,9 +132,7 @@ func (s *section) holds(l Locker, name string) bool {
 // thousand running calls of WithLock need no extra goroutines. For the locks of other packages,
 // afterLost starts one each.
 func afterLost(lock Lock, f func()) (stop func() bool) {
-	if l, ok := lock.(interface {
-		AfterLost(f func()) (stop func() bool)
-	}); ok {
+	if l, ok := lock.(option.LossNotifier); ok {
 		return l.AfterLost(f)
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -33,7 +33,7 @@ import (
 func WithLocks(ctx context.Context, l Locker, names []string,
 	fn func(ctx context.Context, tokens []Token) error, opts ...Option,
 ) error {
-	order, err := lockOrder(ctx, l, names)
+	order, err := lockOrder(ctx, l, names, opts)
 	if err != nil {
 		return err
 	}
@@ -59,8 +59,8 @@ func WithLocks(ctx context.Context, l Locker, names []string,
 			return err
 		}
 		i := order[place]
-		return withLock(ctx, l, names[i], func(ctx context.Context, lock Lock) error {
-			tokens[i] = lock.Token()
+		return withLock(ctx, l, names[i], func(ctx context.Context, token Token) error {
+			tokens[i] = token
 			err := withRest(ctx, place+1)
 			if !called && missing == nil {
 				missing = err
@@ -68,15 +68,12 @@ func WithLocks(ctx context.Context, l Locker, names []string,
 					missing = lostWhileWaiting(context.Cause(ctx))
 				}
 			}
-			if unused, ok := lock.(interface{ CancelMinHold() }); ok && !called {
-				unused.CancelMinHold()
-			}
 			if finished && err != nil {
 				// Return nil, because the outer withLock would take an error to mean that fn has failed.
 				loss, err = err, nil
 			}
 			return err
-		}, opts)
+		}, opts, func() bool { return !called })
 	}
 	err = withRest(ctx, 0)
 	return cmp.Or(missing, err, loss)
@@ -91,21 +88,20 @@ func lostWhileWaiting(loss error) error {
 
 // lockOrder returns the indices of names in the order in which all callers acquire them. It refuses
 // what can never work, so that nothing has to be undone.
-func lockOrder(ctx context.Context, l Locker, names []string) ([]int, error) {
+func lockOrder(ctx context.Context, l Locker, names []string, opts []Option) ([]int, error) {
 	switch {
 	case l == nil:
 		return nil, errors.New("fencelock: WithLocks: the Locker is nil")
 	case len(names) == 0:
 		return nil, errors.New("fencelock: WithLocks: there are no names")
 	}
-	outer, _ := ctx.Value(sectionKey{}).(*section)
 	order := make([]int, len(names))
 	for i, name := range names {
 		if err := option.CheckName(name); err != nil {
 			return nil, err
 		}
-		if outer.holds(l, name) {
-			return nil, nestedError(name)
+		if err := checkNesting(ctx, l, name, opts); err != nil {
+			return nil, err
 		}
 		order[i] = i
 	}
@@ -124,12 +120,13 @@ func limitTotalWait() Option {
 	var deadline time.Time
 	return func(s *option.Set) {
 		switch {
-		case !s.Given(option.Wait):
+		case !s.Given(option.Wait), s.Wait == 0:
 		case deadline.IsZero():
 			deadline = time.Now().Add(s.Wait)
 		default:
 			// Shorter waits than a microsecond would be refused, because they look like a missing unit.
-			s.Wait = max(0, time.Until(deadline)).Truncate(time.Microsecond)
+			// Wait(0) would make an attempt that nothing limits.
+			s.Wait = max(time.Microsecond, time.Until(deadline))
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -165,5 +166,55 @@ func TestMinHoldKeepsOnlyLocksUnderWhichTheFunctionRan(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		require.Empty(t, server.Held())
+	})
+}
+
+// logging is a plain wrapper. It hides every method that Locker and Lock do not declare.
+type logging struct{ fencelock.Locker }
+
+func (l logging) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	lock, err := l.Locker.Acquire(ctx, name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return struct{ fencelock.Lock }{lock}, nil
+}
+
+func TestMinHoldIsCancelledThroughAWrapper(t *testing.T) {
+	server := mem.NewServer()
+	server.Steal("c", time.Hour)
+	err := fencelock.WithLocks(t.Context(), logging{newLocker(server)}, []string{"a", "b", "c"}, nothing,
+		fencelock.Wait(0), fencelock.MinHold(time.Hour))
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	require.Equal(t, []string{"c"}, server.Held())
+}
+
+// slow is a Locker whose caller is slow after each Acquire, for example on a busy machine.
+type slow struct {
+	fencelock.Locker
+	after func()
+}
+
+func (s slow) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	defer s.after()
+	return s.Locker.Acquire(ctx, name, opts...)
+}
+
+func TestWithLocksDoesNotWaitForTheServerOnceItsTimeIsUsedUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := newLocker(server)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		start := time.Now()
+		hang := sync.OnceFunc(func() {
+			time.Sleep(time.Second)
+			server.Pause()
+		})
+		err := fencelock.WithLocks(ctx, slow{locker, hang}, []string{"a", "b"}, nothing, fencelock.Wait(time.Second))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Less(t, time.Since(start), 5*time.Second, "the wait, and one call to release the first name")
+		server.Resume()
+		require.NoError(t, locker.Close(t.Context()))
 	})
 }

@@ -174,7 +174,7 @@ func (o *Observer) Observe(ctx context.Context, e fencelock.Event) {
 }
 
 func (o *Observer) acquired(ctx context.Context, e fencelock.Event, now time.Time) {
-	result := resultOf(e.Err)
+	result := resultOf(e)
 	attrs := o.with(e.Name, resultKey.String(result), passedKey.Bool(e.Passed))
 	o.acquisitions.Add(ctx, 1, attrs)
 	o.wait.Record(ctx, now.Sub(e.Start).Seconds(), attrs)
@@ -199,17 +199,15 @@ func (o *Observer) acquired(ctx context.Context, e fencelock.Event, now time.Tim
 	o.mu.Unlock()
 }
 
-func resultOf(err error) string {
-	// The Locker wraps the error of the caller's ctx only once. If the server did not answer in time, errors.Is may find
-	// context.DeadlineExceeded, too, but deeper inside.
-	switch cause := errors.Unwrap(err); {
-	case err == nil:
+func resultOf(e fencelock.Event) string {
+	switch {
+	case e.Err == nil:
 		return "acquired"
-	case cause == context.DeadlineExceeded:
+	case e.Abandoned && errors.Is(e.Err, context.DeadlineExceeded):
 		return "timeout"
-	case cause == context.Canceled:
+	case e.Abandoned:
 		return "cancelled"
-	case errors.Is(err, fencelock.ErrHeld):
+	case errors.Is(e.Err, fencelock.ErrHeld):
 		return "held"
 	}
 	return "error"

@@ -82,15 +82,8 @@ func describe(e fencelock.Event) (slog.Level, string) {
 	switch {
 	case e.Err == nil:
 		return slog.LevelDebug, texts[0]
-	case errors.Is(e.Err, fencelock.ErrHeld), e.Kind == fencelock.EventAcquire && ended(e.Err):
+	case errors.Is(e.Err, fencelock.ErrHeld), e.Abandoned:
 		return slog.LevelDebug, texts[1]
 	}
 	return slog.LevelWarn, texts[1]
-}
-
-// ended reports whether the caller's ctx ended the wait. The Locker wraps the error of that ctx only once. If the server did
-// not answer in time, errors.Is may find context.DeadlineExceeded, too, but deeper inside.
-func ended(err error) bool {
-	cause := errors.Unwrap(err)
-	return cause == context.Canceled || cause == context.DeadlineExceeded
 }

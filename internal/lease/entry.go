@@ -53,6 +53,8 @@ type waiter struct {
 	try      bool            // the call makes one attempt and does not wait
 	wasHeld  bool            // somebody is known to have had the lock, in an entry that may have been forgotten
 
+	abandoned bool // the ctx of the call has ended the wait
+
 	// The result. It is set when the engine takes the waiter out of entry.waiters.
 	lock *lock
 	err  error

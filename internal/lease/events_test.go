@@ -91,3 +91,22 @@ func TestASlowObserverDelaysNothing(t *testing.T) {
 		dropped += e.Dropped
 	}))
 }
+
+// All three errors match context.DeadlineExceeded.
+func TestAnEventSaysWhetherTheCallerHasGivenUp(t *testing.T) {
+	var abandoned []bool
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.on("try", hang)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := l.Acquire(ctx, "a", fencelock.Wait(time.Hour))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		_, err = l.Acquire(t.Context(), "a", fencelock.Wait(time.Second))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		s.on("try", func(context.Context, Request) error { return context.DeadlineExceeded }) // of the client
+		_, err = l.Acquire(t.Context(), "a")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		synctest.Wait()
+		require.Equal(t, []bool{true, false, false}, abandoned)
+	}, fencelock.Observe(func(_ context.Context, e fencelock.Event) { abandoned = append(abandoned, e.Abandoned) }))
+}

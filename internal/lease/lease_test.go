@@ -349,9 +349,13 @@ func TestTenThousandLocksNeedNoGoroutines(t *testing.T) {
 		l.mu.beforeUnlock = nil // it would look at all locks each time
 		before := goroutines()
 		var held []fencelock.Lock
-		for i := range 10_000 {
+		n := 10_000
+		if testing.Short() {
+			n = 1000
+		}
+		for i := range n {
 			held = append(held, acquire(t, l, string(rune(0x4E00+i))))
-			if i%100 == 0 {
+			if i%(n/100) == 0 {
 				time.Sleep(ttl / 300) // they do not all come at one moment
 			}
 		}
@@ -364,7 +368,7 @@ func TestTenThousandLocksNeedNoGoroutines(t *testing.T) {
 		s.mu.Lock()
 		batches := len(s.batches)
 		s.mu.Unlock()
-		require.Less(t, batches, 300, "90,000 renewals in batches")
+		require.Less(t, batches, 300, "nine renewals of each lock, in batches")
 		for _, k := range held {
 			free(t, k)
 		}

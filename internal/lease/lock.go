@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // lockState says what has become of a lock. The package comment has a diagram.
@@ -40,6 +41,12 @@ type lock struct {
 	releaseDone  chan struct{} // closed when the state becomes released; made when somebody first waits for it
 }
 
+var _ interface {
+	fencelock.Lock
+	option.LossNotifier
+	option.Configured
+} = (*lock)(nil)
+
 // newLockLocked makes w the holder of a lease.
 func (l *Locker) newLockLocked(s *lease, w *waiter) {
 	k := &lock{locker: l, lease: s, name: s.entry.name, token: s.token}
@@ -67,8 +74,10 @@ func (k *lock) Token() fencelock.Token { return k.token }
 
 func (k *lock) Lost() <-chan struct{} { return k.lostContext().Done() }
 
-// AfterLost arranges for f to run in its own goroutine when the lock is lost. It returns a function that cancels this,
-// as context.AfterFunc does.
+// LockerOptions implements option.Configured.
+func (k *lock) LockerOptions() option.Set { return k.locker.defaults }
+
+// AfterLost implements option.LossNotifier.
 func (k *lock) AfterLost(f func()) (stop func() bool) { return context.AfterFunc(k.lostContext(), f) }
 
 func (k *lock) lostContext() context.Context {
@@ -141,6 +150,9 @@ func (k *lock) Release(ctx context.Context) error {
 		}
 	}
 	k.releaseStart = now
+	if !k.keepUntil.IsZero() && option.MinHoldCancelled(ctx) {
+		k.keepUntil = time.Time{}
+	}
 	e, keep := s.entry, now.Before(k.keepUntil)
 	if keep && l.keeper == nil {
 		k.endReleaseLocked(nil, false)

@@ -94,7 +94,7 @@ func (l *Locker) acquire(ctx context.Context, name string, opts []fencelock.Opti
 			err = l.checkShared()
 		}
 		if err != nil {
-			err = wrap("acquire", name, err)
+			err = wrap("acquire", name, option.Invalid(err))
 		}
 		w.settings = &own
 	}
@@ -102,7 +102,7 @@ func (l *Locker) acquire(ctx context.Context, name string, opts []fencelock.Opti
 		err = l.waitForLock(name, w)
 	}
 	if err != nil {
-		l.report(ctx, fencelock.Event{Kind: fencelock.EventAcquire, Name: name, Start: w.start, Err: err})
+		l.report(ctx, fencelock.Event{Kind: fencelock.EventAcquire, Name: name, Start: w.start, Err: err, Abandoned: w.abandoned})
 		return nil, err
 	}
 	return w.lock, nil
@@ -226,12 +226,11 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 // waitError is the error of a waiter whose context has ended. wasHeld says whether somebody is known to have had the lock
 // in the meantime. If not, the server has not answered, and the error must not match ErrHeld. held describes the present
 // holder.
-//
-// The error of the caller's context is wrapped only once, and that of the option Wait twice. This is how slogobserver and
-// otel tell a caller who has given up from a server that does not answer.
+// waitError also notes in w whether the caller has given up.
 func waitError(ctx context.Context, w *waiter, wasHeld bool, held *fencelock.HeldError) error {
 	cause := ctx.Err()
-	if context.Cause(ctx) == errWaitOver {
+	w.abandoned = context.Cause(ctx) != errWaitOver //nolint:errorlint // it is never wrapped
+	if !w.abandoned {
 		if wasHeld {
 			cause = nil
 		} else {

@@ -28,8 +28,6 @@ func TestWrongOptionsAreRefusedWithAClearMessage(t *testing.T) {
 		{fencelock.Wait(-time.Second), "Wait(-1s) is negative", "Wait(-1s)"},
 		{fencelock.Wait(0), "", ""},
 		{fencelock.Wait(time.Microsecond), "", ""},
-		{fencelock.Backoff(5, 250), "Backoff(5ns, 250ns) is too short: a bare number counts nanoseconds", "Backoff(5ns"},
-		{fencelock.Backoff(5, time.Second), "Backoff(5ns, 1s) is too short", "Backoff(5ns"},
 		{fencelock.Backoff(0, time.Second), "Backoff(0s, 1s)", "Backoff(0s, 1s)"},
 		{fencelock.Backoff(2*time.Second, time.Second), "Backoff(2s, 1s)", "Backoff(2s, 1s)"},
 		{fencelock.MinToken(-1), "MinToken(-1) is negative", "MinToken(-1)"},
@@ -164,4 +162,26 @@ func TestADurationAboveTheBackendsLimitIsRefusedByName(t *testing.T) {
 	require.ErrorContains(t, err, "option TTL(1h0m0.000000001s) is too long")
 	_, err = override(s, options(fencelock.MinHold(time.Hour)))
 	require.ErrorContains(t, err, "option MinHold(1h0m0s) is too long: the maximum is 1m0s, because of that")
+}
+
+func TestABackoffWithoutAUnitIsAcceptedButPauses(t *testing.T) {
+	for given, want := range map[[2]time.Duration][2]time.Duration{
+		{5, 250}:                   {time.Millisecond, time.Millisecond},
+		{1, time.Second}:           {time.Millisecond, time.Second},
+		{1, 10 * time.Microsecond}: {10 * time.Microsecond, 10 * time.Microsecond},
+	} {
+		s, err := Options("redis.New", option.ForLocker, options(fencelock.Backoff(given[0], given[1])))
+		require.NoError(t, err)
+		require.Equal(t, want, [2]time.Duration{s.BackoffMin, s.BackoffMax})
+	}
+}
+
+// The command does not repeat such a call.
+func TestARefusedOptionIsMarkedAsInvalid(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *server, l *Locker) {
+		for _, o := range options(fencelock.Prefix("x"), fencelock.TTL(1), fencelock.Shared()) {
+			_, err := l.Acquire(t.Context(), "a", o)
+			require.True(t, option.IsInvalid(err), err)
+		}
+	})
 }

@@ -1,0 +1,39 @@
+package option
+
+import "context"
+
+// The packages of this module reach each other through fencelock.Locker and fencelock.Lock. People
+// implement and wrap these, so they get no new methods. This file declares what the packages tell
+// each other beyond them.
+
+type cancelMinHoldKey struct{}
+
+// CancelMinHold returns a ctx with which Release frees a lock at once, whatever the option MinHold
+// says. It is for locks under which no work has run. Unlike a method, it passes through wrappers.
+func CancelMinHold(ctx context.Context) context.Context {
+	return context.WithValue(ctx, cancelMinHoldKey{}, true)
+}
+
+// MinHoldCancelled reports whether ctx comes from CancelMinHold.
+func MinHoldCancelled(ctx context.Context) bool { return ctx.Value(cancelMinHoldKey{}) != nil }
+
+// StandIn is a Locker that gives out the locks of another one under the same names. WithLock takes
+// the two for one when it looks for nested calls. L is fencelock.Locker, which this package cannot
+// import.
+type StandIn[L any] interface {
+	StandsInFor() L
+}
+
+// LossNotifier is a Lock that can report its loss without a goroutine that waits for it. Wrappers hide
+// the method, so callers must work without it.
+type LossNotifier interface {
+	// AfterLost arranges for f to run in its own goroutine when the lock is lost. It returns a
+	// function that cancels this, as context.AfterFunc does.
+	AfterLost(f func()) (stop func() bool)
+}
+
+// Configured is a Lock that knows the options of its Locker. Wrappers hide this method, too.
+type Configured interface {
+	// LockerOptions returns the options that were given to the constructor of the Locker.
+	LockerOptions() Set
+}

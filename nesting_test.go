@@ -1,0 +1,155 @@
+package fencelock_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/mem"
+)
+
+func noWork(context.Context, fencelock.Token) error { return nil }
+
+// derivedFrom returns parent, and contexts that are made from it in the usual ways.
+func derivedFrom(t *testing.T, parent context.Context) []context.Context {
+	type key struct{}
+	cancellable, cancel := context.WithCancel(parent)
+	t.Cleanup(cancel)
+	limited, stop := context.WithTimeout(context.WithValue(cancellable, key{}, 1), time.Hour)
+	t.Cleanup(stop)
+	return []context.Context{
+		parent, context.WithValue(parent, key{}, 1), cancellable, limited, struct{ context.Context }{limited},
+	}
+}
+
+// uncomparable is a Locker that cannot be compared with ==.
+type uncomparable struct {
+	fencelock.Locker
+	_ []string
+}
+
+func TestWithLockRefusesToWaitForItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker, elsewhere := newLocker(server), newLocker(mem.NewServer())
+		start := time.Now()
+		done := func(context.Context, fencelock.Token) error { return nil }
+
+		err := fencelock.WithLock(t.Context(), locker, "a", func(outer context.Context, _ fencelock.Token) error {
+			require.NoError(t, fencelock.WithLock(outer, elsewhere, "a", done), "another server")
+			return fencelock.WithLock(outer, locker, "b", func(inner context.Context, _ fencelock.Token) error {
+				for _, opts := range [][]fencelock.Option{nil, {fencelock.Wait(time.Minute)}} {
+					for _, ctx := range derivedFrom(t, inner) {
+						err := fencelock.WithLock(ctx, locker, "a", done, opts...)
+						require.ErrorContains(t, err, `"a"`)
+						require.ErrorContains(t, err, "inside another WithLock for the same lock")
+						require.NotErrorIs(t, err, fencelock.ErrHeld, "nobody else does the work")
+					}
+				}
+				return nil
+			})
+		})
+		require.NoError(t, err)
+		require.Zero(t, time.Since(start))
+
+		// A Locker that cannot be compared is not recognised, and does no harm.
+		odd := uncomparable{Locker: elsewhere}
+		err = fencelock.WithLock(t.Context(), odd, "a", func(ctx context.Context, _ fencelock.Token) error {
+			return fencelock.WithLock(ctx, odd, "a", done, fencelock.Wait(time.Second))
+		})
+		require.ErrorIs(t, err, fencelock.ErrHeld)
+	})
+}
+
+// Work that outlives the function, or the lock, may wait for the lock.
+func TestWithLockMayWaitOnceTheLockIsGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := newLocker(server)
+		done := func(context.Context, fencelock.Token) error { return nil }
+		var ended context.Context
+		require.NoError(t, fencelock.WithLock(t.Context(), locker, "a", func(ctx context.Context, _ fencelock.Token) error {
+			ended = ctx
+			return nil
+		}))
+		require.NoError(t, fencelock.WithLock(context.WithoutCancel(ended), locker, "a", done))
+
+		err := fencelock.WithLock(t.Context(), locker, "a", func(ctx context.Context, _ fencelock.Token) error {
+			server.Expire("a")
+			<-ctx.Done()
+			return fencelock.WithLock(context.WithoutCancel(ctx), locker, "a", done)
+		})
+		require.ErrorIs(t, err, fencelock.ErrLost)
+	})
+}
+
+// A call that does not wait cannot wait for itself.
+func TestANestedAttemptReturnsErrHeld(t *testing.T) {
+	for name, c := range map[string]struct{ inNew, inCall []fencelock.Option }{
+		"Wait(0) given to the call": {inCall: []fencelock.Option{fencelock.Wait(0)}},
+		"Wait(0) given to New":      {inNew: []fencelock.Option{fencelock.Wait(0)}},
+	} {
+		locker := newLocker(mem.NewServer(), c.inNew...)
+		require.NoError(t, fencelock.WithLock(t.Context(), locker, "a", func(ctx context.Context, _ fencelock.Token) error {
+			require.ErrorIs(t, fencelock.WithLock(ctx, locker, "a", noWork, c.inCall...), fencelock.ErrHeld, name)
+			require.ErrorIs(t, fencelock.WithLocks(ctx, locker, []string{"b", "a"}, nothing, c.inCall...), fencelock.ErrHeld, name)
+			require.ErrorContains(t, fencelock.WithLock(ctx, locker, "a", noWork, fencelock.Wait(time.Second)), "for itself", name)
+			return nil
+		}))
+	}
+}
+
+func TestAGoroutineWithADetachedContextWaitsForTheLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locker := newLocker(mem.NewServer())
+		results, started := make(chan error, 100), 0
+		require.NoError(t, fencelock.WithLock(t.Context(), locker, "a", func(ctx context.Context, _ fencelock.Token) error {
+			for _, detached := range derivedFrom(t, context.WithoutCancel(ctx)) {
+				started += 2
+				go func() {
+					results <- fencelock.WithLock(detached, locker, "a", noWork)
+					results <- fencelock.WithLocks(detached, locker, []string{"a", "b"}, nothing)
+				}()
+			}
+			started++
+			go func() {
+				results <- fencelock.WithLock(context.WithoutCancel(ctx), locker, "c", func(inner context.Context, _ fencelock.Token) error {
+					return fencelock.WithLock(inner, locker, "a", noWork)
+				})
+			}()
+			synctest.Wait()
+			require.Empty(t, results)
+			return nil
+		}))
+		for range started {
+			require.NoError(t, <-results)
+		}
+	})
+}
+
+// renaming gives each tenant its own locks.
+type renaming struct {
+	fencelock.Locker
+	tenant string
+}
+
+func (r renaming) Unwrap() fencelock.Locker { return r.Locker }
+
+func (r renaming) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	return r.Locker.Acquire(ctx, r.tenant+"/"+name, opts...)
+}
+
+func TestWrappersThatRenameLocksAreNotNested(t *testing.T) {
+	locker := newLocker(mem.NewServer())
+	one, two := renaming{locker, "one"}, renaming{locker, "two"}
+	require.NoError(t, fencelock.WithLock(t.Context(), one, "a", func(ctx context.Context, _ fencelock.Token) error {
+		require.NoError(t, fencelock.WithLock(ctx, two, "a", noWork))
+		require.NoError(t, fencelock.WithLock(ctx, locker, "a", noWork))
+		require.ErrorContains(t, fencelock.WithLock(ctx, one, "a", noWork), "for itself")
+		return nil
+	}))
+}
