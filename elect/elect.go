@@ -58,7 +58,8 @@ type Election struct {
 
 // New returns an Election among all processes that use the same backend and name. It sends no
 // request. The options are those of a call of Acquire, except for [fencelock.Wait] and
-// [fencelock.Shared].
+// [fencelock.Shared]. Run refuses a semaphore with several slots as l, because each slot would have a
+// leader.
 func New(l fencelock.Locker, name string, opts ...fencelock.Option) *Election {
 	return &Election{locker: l, name: name, opts: slices.Clone(opts)}
 }
@@ -93,7 +94,7 @@ func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, token
 	var minToken fencelock.Token
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause, Jitter: backoff.Half}
 	for {
-		opts := append(slices.Clone(e.opts), wait)
+		opts := append(slices.Clone(e.opts), wait, func(s *option.Set) { s.Leader = true })
 		if minToken > 0 {
 			opts = append(opts, fencelock.MinToken(minToken))
 		}
@@ -180,8 +181,10 @@ func (r recorder) Acquire(ctx context.Context, name string, opts ...fencelock.Op
 	return lock, err
 }
 
-// Unwrap lets WithLock recognise a call inside lead that would wait for the leader's own lock.
-func (r recorder) Unwrap() fencelock.Locker { return r.e.locker }
+var _ option.StandIn[fencelock.Locker] = recorder{}
+
+// StandsInFor lets WithLock recognise a call inside lead that would wait for the leader's own lock.
+func (r recorder) StandsInFor() fencelock.Locker { return r.e.locker }
 
 // TryAcquire makes recorder a Locker. WithLock does not call it.
 func (r recorder) TryAcquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mem"
+	"github.com/fencelock/fencelock/semaphore"
 )
 
 func TestMain(m *testing.M) {
@@ -347,4 +348,13 @@ func TestThereIsOneLeaderAtATime(t *testing.T) {
 		synctest.Wait()
 		require.Empty(t, server.Held())
 	})
+}
+
+func TestASemaphoreWithSeveralSlotsIsRefused(t *testing.T) {
+	locker := open(t, mem.NewServer())
+	two := semaphore.New(locker, 2)
+	for _, l := range []fencelock.Locker{two, struct{ fencelock.Locker }{two}} {
+		require.ErrorContains(t, New(l, "a").Run(t.Context(), ignore), "2 leaders")
+	}
+	require.NoError(t, New(semaphore.New(locker, 1), "a").Run(t.Context(), ignore))
 }

@@ -54,22 +54,14 @@ func caller(args []string, in io.Reader, out io.Writer) error {
 	return locker.Close(context.Background())
 }
 
+// Each process acquires a slot in every round. There must never be more holders than slots. How well
+// the slots are used depends on the machine, so only tests with simulated time assert that.
 func TestProcessesShareTheSlots(t *testing.T) {
+	t.Parallel()
+	processes, slots, rounds := 20, 8, 50
 	if testing.Short() {
-		useSlots(t, 5, 2, 5)
-		return
+		processes, slots, rounds = 5, 2, 3
 	}
-	// A busy machine wakes the next holder late, so only the best of three runs counts.
-	best := 0.0
-	for run := 0; run < 3 && best <= 0.85; run++ {
-		best = max(best, useSlots(t, 20, 8, 50))
-	}
-	require.Greater(t, best, 0.85)
-}
-
-// useSlots lets each process acquire a slot in every round. There must never be more holders than slots. It returns for which
-// share of the time the slots were in use.
-func useSlots(t *testing.T, processes, slots, rounds int) float64 {
 	server := testserver.StartRedis(t)
 	var all []*testserver.Worker
 	for range processes {
@@ -80,34 +72,21 @@ func useSlots(t *testing.T, processes, slots, rounds int) float64 {
 		by int
 	}
 	var changes []change
-	var begin, end int64 // when all processes run
 	for _, w := range all {
-		for i := range rounds {
+		for range rounds {
 			var from, to int64
 			_, err := fmt.Sscan(w.Line(), &from, &to)
 			require.NoError(t, err)
 			changes = append(changes, change{from, 1}, change{to, -1})
-			if i == 0 {
-				begin = max(begin, from)
-			}
-			if i == rounds-1 && (end == 0 || to < end) {
-				end = to
-			}
 		}
 	}
 	for _, w := range all {
 		w.Wait()
 	}
 	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.by, b.by)) })
-	var holders, used, last int64
+	holders := 0
 	for _, c := range changes {
-		if from, to := max(last, begin), min(c.at, end); from < to {
-			used += holders * (to - from)
-		}
-		holders, last = holders+int64(c.by), c.at
-		require.LessOrEqual(t, int(holders), slots)
+		holders += c.by
+		require.LessOrEqual(t, holders, slots)
 	}
-	share := float64(used) / float64(int64(slots)*(end-begin))
-	t.Logf("the slots were in use for %.0f %% of %v", 100*share, time.Duration(end-begin))
-	return share
 }

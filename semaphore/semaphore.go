@@ -9,14 +9,21 @@
 //
 //	err := fencelock.WithLock(ctx, calls, "openai", ask, fencelock.MinHold(time.Minute))
 //
-// WithLock refuses to be called inside another WithLock for the same Semaphore and name, even if a slot
-// is free. Otherwise all holders could wait for a second slot, and nobody would ever get one.
+// Inside another WithLock for the same Semaphore and name, WithLock refuses to wait, even if a slot is
+// free. Otherwise all holders could wait for a second slot, and nobody would ever get one.
 //
 // If one caller at a time is enough, use the Locker itself: a semaphore needs more requests.
+//
+// Waiters get their slots one after the other, so many slots with short work are not fully used. With
+// 100 slots, 200 callers, 100 ms of work and round trips of 2 ms, the slots are in use for 86 % of
+// the time (simulated; go test -v -run ManySlots).
 //
 // What can go wrong:
 //
 //   - A holder dies. Its slot stays taken until the [fencelock.TTL] is over, 30 seconds by default.
+//   - A waiter dies or is stopped. If several slots are free, the others go on within 3 seconds. The
+//     slot that it was waiting for may be granted to it, and then stays taken until the TTL is over. If
+//     only few of many slots are free, ZooKeeper and the session locks of SQL databases can take as long.
 //   - A holder is paused for so long that its lock expires. Then there is one holder too many, until it
 //     notices that. If the slots stand for things that are written to, fence the writes; see [Semaphore].
 //   - Processes disagree on the number of slots. Then the greatest number among them applies.
@@ -26,9 +33,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -46,8 +53,9 @@ import (
 //
 // A Semaphore is safe for concurrent use.
 type Semaphore struct {
-	locker fencelock.Locker
-	n      int
+	locker  fencelock.Locker
+	n       int
+	patrols sync.Map // by name, the *waiter that looks for free slots without the search lock
 }
 
 var _ fencelock.Locker = (*Semaphore)(nil)
@@ -55,53 +63,32 @@ var _ fencelock.Locker = (*Semaphore)(nil)
 // New returns a Semaphore with n slots for each name. It sends no request.
 func New(l fencelock.Locker, n int) *Semaphore { return &Semaphore{locker: l, n: n} }
 
-// How a process waits. If it queued for all slots, 50 processes that wait for 20 slots would make 1,000
-// queue entries. Instead, waiters queue for one lock, the search lock. Of those who wait, only its holder
-// looks for a free slot: it checks all of them once, then waits in the queue of one slot, and now and then
-// checks a few others. So each waiting process has one or two queue entries, and only one process polls.
-//
-// Each new caller first tries one random slot. If that slot is free, the caller overtakes those who wait.
-// In return, it needs only one request as long as there are enough slots.
-//
-// The search lock only saves requests. If its holder loses it, another process looks for a slot as well,
-// which does no harm.
-const (
-	searchTTL = 3 * time.Second // how long the others wait if the holder of the search lock dies
-	minPause  = time.Millisecond
-	maxPause  = 100 * time.Millisecond
-	checks    = 3 // how many other slots are checked after each pause
-)
-
 // Acquire waits until a slot of name is free. See [fencelock.Locker]. The option
 // [fencelock.Shared] is refused.
 func (s *Semaphore) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
 	if err := s.check(name, opts); err != nil {
 		return nil, err
 	}
-	// once makes Acquire try a single time, and reads the Wait that was given to this call or to New of the
-	// backend.
-	var limited bool
-	var wait time.Duration
-	once := append(slices.Clip(opts), func(o *option.Set) {
-		limited, wait = o.Given(option.Wait), o.Wait
+	w := &waiter{Semaphore: s, name: name, order: rand.Perm(s.n), opts: opts}
+	w.once = append(slices.Clip(opts), func(o *option.Set) {
+		w.limited, w.limit, w.fixedTTL = o.Given(option.Wait), o.Wait, o.Fixed(option.TTL)
 		o.Once = true
 	})
 	start := time.Now()
-	order := rand.Perm(s.n)
-	lock, err := s.tryEach(ctx, name, order[:1], s.locker.Acquire, once)
+	lock, err := w.try(ctx, w.order[:1])
 	if !errors.Is(err, fencelock.ErrHeld) {
 		return lock, err
 	}
-	if limited && wait == 0 {
-		return s.tryEach(ctx, name, order[1:], s.locker.Acquire, once)
+	if w.limited && w.limit == 0 {
+		return w.try(ctx, w.order[1:])
 	}
 	waitCtx := ctx
-	if limited {
+	if w.limited {
 		var cancel context.CancelFunc
-		waitCtx, cancel = context.WithDeadline(ctx, start.Add(wait))
+		waitCtx, cancel = context.WithDeadline(ctx, start.Add(w.limit))
 		defer cancel()
 	}
-	lock, err = s.wait(waitCtx, name, order, opts, once)
+	lock, err = w.wait(waitCtx)
 	if err != nil && (waitCtx.Err() != nil || errors.Is(err, fencelock.ErrHeld)) {
 		// The caller does not know the names of the slots and of the search lock.
 		err = &fencelock.HeldError{Name: name, Cause: ctx.Err()}
@@ -135,6 +122,9 @@ func (s *Semaphore) check(name string, opts []fencelock.Option) error {
 	if err := set.Check(option.ForSemaphore); err != nil {
 		return fmt.Errorf("fencelock: semaphore: %w", err)
 	}
+	if set.Leader && s.n > 1 {
+		return fmt.Errorf("fencelock: semaphore: an election among %d slots would have %[1]d leaders; give the Locker itself to elect.New", s.n)
+	}
 	return option.CheckName(name)
 }
 
@@ -151,70 +141,4 @@ func (s *Semaphore) tryEach(ctx context.Context, name string, slots []int,
 		}
 	}
 	return nil, &fencelock.HeldError{Name: name, Cause: ctx.Err()}
-}
-
-// wait waits for the search lock and then for a slot. ctx ends when the time set by Wait is over.
-func (s *Semaphore) wait(ctx context.Context, name string, order []int, opts, once []fencelock.Option) (fencelock.Lock, error) {
-	// The caller's options are not for the search lock. With MinHold, for example, it would hardly ever be free.
-	search, err := s.locker.Acquire(ctx, name+"/semaphore/search", func(o *option.Set) {
-		if !o.Fixed(option.TTL) { // otherwise the lock belongs to a session, whose TTL applies
-			o.TTL = min(o.TTL, searchTTL)
-			o.Give(option.TTL)
-		}
-		// ctx limits the wait. A Wait that was given to New could be shorter than that of the caller.
-		o.Wait = math.MaxInt64
-		o.Give(option.Wait)
-	})
-	if err != nil {
-		return nil, err
-	}
-	defer release(ctx, search)
-	lock, err := s.tryEach(ctx, name, order, s.locker.Acquire, once)
-	if !errors.Is(err, fencelock.ErrHeld) {
-		return lock, err
-	}
-
-	queueCtx, leaveQueue := context.WithCancel(ctx)
-	defer leaveQueue()
-	type result struct {
-		lock fencelock.Lock
-		err  error
-	}
-	queue := make(chan result, 1)
-	go func() {
-		lock, err := s.locker.Acquire(queueCtx, slot(name, order[0]), opts...)
-		queue <- result{lock, err}
-	}()
-	others := order[1:]
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
-		select {
-		case r := <-queue:
-			return r.lock, r.err
-		case <-time.After(pause):
-		}
-		checked := min(checks, len(others))
-		lock, err := s.tryEach(ctx, name, others[:checked], s.locker.Acquire, once)
-		if errors.Is(err, fencelock.ErrHeld) {
-			others = slices.Concat(others[checked:], others[:checked])
-			continue
-		}
-		leaveQueue()
-		r := <-queue
-		switch {
-		case r.err != nil: // because we have left the queue
-			return lock, err
-		case err != nil:
-			return r.lock, nil
-		}
-		if unused, ok := r.lock.(interface{ CancelMinHold() }); ok {
-			unused.CancelMinHold()
-		}
-		release(ctx, r.lock)
-		return lock, nil
-	}
-}
-
-// release gives up a lock without waiting for the server. If this fails, the lock expires.
-func release(ctx context.Context, lock fencelock.Lock) {
-	go lock.Release(context.WithoutCancel(ctx)) //nolint:errcheck // see above
 }

@@ -288,6 +288,7 @@ func TestTheGreatestNumberOfSlotsApplies(t *testing.T) {
 }
 
 func TestCancelledWaitsLeaveNothingBehind(t *testing.T) {
+	t.Parallel()
 	waits := 1000
 	if testing.Short() {
 		waits = 100
@@ -337,7 +338,7 @@ func TestCancelledWaitsLeaveNothingBehind(t *testing.T) {
 		}
 		return left
 	}
-	require.Eventually(t, func() bool { return len(locks()) == 0 }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(locks()) == 0 }, 25*time.Second, 10*time.Millisecond, "sooner than the TTL")
 	for range 3 { // all slots are free at once, and not after a TTL
 		_, err := all[1].TryAcquire(t.Context(), "a")
 		require.NoError(t, err)

@@ -1,0 +1,185 @@
+package semaphore
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/option"
+)
+
+// How a process waits. If it queued for all slots, 50 processes that wait for 20 slots would make
+// 1,000 queue entries. Instead, waiters queue for one lock, the search lock. Of those who wait, only
+// its holder looks for a free slot: it checks all of them once, then waits in the queue of one slot,
+// and now and then checks a few others. So each waiting process has one or two queue entries, and
+// only one process polls.
+//
+// Each new caller first tries random slots: one, and more if there are many, because the search lock
+// serves only one caller in a few round trips. If a slot is free, the caller overtakes those who
+// wait. In return, it needs only one request as long as there are enough slots.
+//
+// The search lock only saves requests. If its holder loses it, another process looks for a slot as
+// well, which does no harm. If its holder dies or is stopped, it expires soon. Where all locks have
+// the TTL of a session, it cannot. There, one waiter of each process checks a few slots now and then.
+const (
+	searchTTL   = 3 * time.Second // how long the others wait if the holder of the search lock dies
+	minPause    = time.Millisecond
+	maxPause    = 100 * time.Millisecond
+	patrolPause = time.Second // of a waiter that does not rely on the holder of the search lock
+	checks      = 3           // how many other slots are checked after each pause
+
+	slotsPerExtraTry = 10 // a new caller tries one more slot for so many
+	maxExtraTries    = 16
+)
+
+// waiter is one call of Acquire.
+type waiter struct {
+	*Semaphore
+	name  string
+	order []int              // of the slots, random
+	opts  []fencelock.Option // the caller's
+	once  []fencelock.Option // the same, but Acquire makes a single attempt
+
+	// What the first attempt has learnt about the options of the call and of the Locker.
+	limited  bool // by the option Wait
+	limit    time.Duration
+	fixedTTL bool
+}
+
+// try makes one attempt for each of the slots until it gets one.
+func (w *waiter) try(ctx context.Context, slots []int) (fencelock.Lock, error) {
+	return w.tryEach(ctx, w.name, slots, w.locker.Acquire, w.once)
+}
+
+// wait returns a slot that is held. ctx ends when the time set by Wait is over.
+func (w *waiter) wait(ctx context.Context) (fencelock.Lock, error) {
+	extra := min(w.n/slotsPerExtraTry, maxExtraTries)
+	if lock, err := w.try(ctx, w.order[1:1+extra]); !errors.Is(err, fencelock.ErrHeld) {
+		return lock, err
+	}
+	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
+	for {
+		lock, err := w.queueAndSearch(ctx)
+		// A slot can be lost while we wait for the end of our other calls.
+		if err != nil || !errors.Is(lock.Err(), fencelock.ErrLost) {
+			return lock, err
+		}
+		releaseUnused(ctx, lock)
+		if pauses.Sleep(ctx) != nil {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// queueAndSearch waits for the search lock and then for a slot.
+func (w *waiter) queueAndSearch(ctx context.Context) (fencelock.Lock, error) {
+	var search, lock fencelock.Lock
+	var err error
+	if w.fixedTTL {
+		search, lock, err = race(ctx, w.acquireSearchLock, w.patrol)
+	} else {
+		search, err = w.acquireSearchLock(ctx)
+	}
+	if search != nil {
+		defer releaseUnused(ctx, search)
+	}
+	if lock != nil || err != nil {
+		return lock, err
+	}
+	if lock, err = w.try(ctx, w.order); !errors.Is(err, fencelock.ErrHeld) {
+		return lock, err
+	}
+	queued, lock, err := race(ctx, func(ctx context.Context) (fencelock.Lock, error) {
+		return w.locker.Acquire(ctx, slot(w.name, w.order[0]), w.opts...)
+	}, w.poll)
+	if lock == nil {
+		return queued, err
+	}
+	if queued != nil {
+		releaseUnused(ctx, queued)
+	}
+	return lock, nil
+}
+
+func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) {
+	// The caller's options are not for the search lock. With MinHold, for example, it would hardly
+	// ever be free.
+	return w.locker.Acquire(ctx, w.name+"/semaphore/search", func(o *option.Set) {
+		if !o.Fixed(option.TTL) { // otherwise the lock belongs to a session, whose TTL applies
+			o.TTL = min(o.TTL, searchTTL)
+			o.Give(option.TTL)
+		}
+		// ctx limits the wait. A Wait that was given to New could be shorter than that of the caller.
+		o.Wait = math.MaxInt64
+		o.Give(option.Wait)
+	})
+}
+
+// poll checks the slots for which w does not queue, a few after each pause, until it gets one.
+func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
+	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
+	for others := w.order[1:]; pauses.Sleep(ctx) == nil; others = rotate(others) {
+		if lock, err := w.try(ctx, others[:min(checks, len(others))]); !errors.Is(err, fencelock.ErrHeld) {
+			return lock, err
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// patrol is a slow poll, in case the holder of the search lock has stopped. Only one waiter for each
+// name does it at a time. Errors are left to the call that waits for the search lock.
+func (w *waiter) patrol(ctx context.Context) (fencelock.Lock, error) {
+	defer w.patrols.CompareAndDelete(w.name, w)
+	pauses := backoff.Backoff{Min: patrolPause, Max: patrolPause, Jitter: backoff.Half}
+	for slots := w.order; pauses.Sleep(ctx) == nil; slots = rotate(slots) {
+		if patrol, _ := w.patrols.LoadOrStore(w.name, w); patrol != w {
+			continue
+		}
+		if lock, err := w.try(ctx, slots[:min(checks, len(slots))]); err == nil {
+			return lock, nil
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// rotate moves the slots that have been checked to the end.
+func rotate(slots []int) []int {
+	checked := min(checks, len(slots))
+	return slices.Concat(slots[checked:], slots[:checked])
+}
+
+// race calls queue and poll at the same time. The first one to return cancels the other, but both may
+// get a lock. If neither does, the error is that of the first.
+func race(ctx context.Context, queue, poll func(context.Context) (fencelock.Lock, error)) (queued, polled fencelock.Lock, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	queueErr := make(chan error, 1)
+	go func() {
+		defer cancel()
+		lock, failure := queue(ctx)
+		if failure == nil {
+			queued = lock
+		}
+		queueErr <- failure
+	}()
+	lock, pollErr := poll(ctx)
+	pollWasFirst := ctx.Err() == nil
+	cancel()
+	switch err = <-queueErr; {
+	case pollErr == nil:
+		return queued, lock, nil
+	case err != nil && pollWasFirst:
+		err = pollErr
+	}
+	return queued, nil, err
+}
+
+// releaseUnused gives up a lock under which no work has run, without waiting for the server. If this
+// fails, the lock expires.
+func releaseUnused(ctx context.Context, lock fencelock.Lock) {
+	go lock.Release(option.CancelMinHold(context.WithoutCancel(ctx))) //nolint:errcheck // see above
+}
