@@ -48,6 +48,15 @@ type storage struct {
 
 var _ certmagic.TryLocker = (*storage)(nil)
 
+// String describes the storage inside. certmagic logs its storage, and without this method it would
+// log all exported fields, even a password that the storage's own String leaves out.
+func (s *storage) String() string {
+	if inner, ok := s.Storage.(fmt.Stringer); ok {
+		return inner.String()
+	}
+	return fmt.Sprintf("%T", s.Storage)
+}
+
 // Lock implements certmagic.Locker.
 func (s *storage) Lock(ctx context.Context, name string) error {
 	lock, err := s.locker.Acquire(ctx, name)

@@ -13,14 +13,15 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/caddyserver/certmagic"
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
-	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/certmagiclock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mem"
@@ -115,9 +116,11 @@ func TestFiveServersOrderOneCertificate(t *testing.T) {
 }
 
 // certmagic unlocks by name, even if the process has lost its lock and got it again in the meantime.
-func TestUnlockReleasesTheOldestLock(t *testing.T) {
+func TestUnlockReleasesTheOldestLock(t *testing.T) { synctest.Test(t, unlockReleasesTheOldestLock) }
+
+func unlockReleasesTheOldestLock(t *testing.T) {
 	server := mem.NewServer()
-	locker, err := mem.New(server, fencelock.TTL(time.Second)) // survives a late renewal on a busy machine
+	locker, err := mem.New(server)
 	require.NoError(t, err)
 	storage, err := certmagiclock.Storage(unlocked{}, locker)
 	require.NoError(t, err)
@@ -152,4 +155,29 @@ func TestBadInput(t *testing.T) {
 	require.NoError(t, err)
 	_, err = certmagiclock.Storage(nil, locker)
 	require.ErrorContains(t, err, "the Storage is nil")
+}
+
+// withPassword is a storage that has a secret in an exported field.
+type withPassword struct {
+	unlocked
+	Password string
+}
+
+type redacting struct{ withPassword }
+
+func (redacting) String() string { return "postgres://app:xxxxx@db" }
+
+// certmagic logs its storage with zap.Any.
+func TestLogsShowNoPasswordOfTheStorage(t *testing.T) {
+	locker, err := mem.New(mem.NewServer())
+	require.NoError(t, err)
+	secret := withPassword{Password: "hunter2"}
+	for want, inner := range map[string]certmagic.Storage{"app:xxxxx@db": redacting{secret}, "withPassword": secret} {
+		storage, err := certmagiclock.Storage(inner, locker)
+		require.NoError(t, err)
+		line, err := zapcore.NewJSONEncoder(zapcore.EncoderConfig{}).EncodeEntry(zapcore.Entry{}, []zap.Field{zap.Any("storage", storage)})
+		require.NoError(t, err)
+		require.NotContains(t, line.String(), "hunter2")
+		require.Contains(t, line.String(), want)
+	}
 }
