@@ -90,7 +90,7 @@ func TestAJobRunsOnceOnRedis(t *testing.T) {
 		client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})
 		locker, err := redis.New(client)
 		require.NoError(t, err)
-		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, fencelock.MinHold(5*time.Second))))
+		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, fencelock.MinHold(time.Hour))))
 		require.NoError(t, err)
 		_, err = s.NewJob(gocron.OneTimeJob(gocron.OneTimeJobStartDateTime(start.Add(time.Duration(i)*60*time.Millisecond))),
 			gocron.NewTask(func() { runs.Add(1) }), gocron.WithName("report"),
