@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,13 +24,17 @@ import (
 // With [fencelock.MinHold], this process keeps the lock after its release: Close waits until the time is over, and the lock is
 // free as soon as the process exits.
 //
-// TTL is an option for New only. The server counts it in whole seconds, rounded up.
+// TTL is an option for New only. The server counts it in whole seconds, rounded up, and a
+// TTL of more than 365 days counts as 365 days.
+//
+// The locks belong to the whole server, not to a database or a [TablePrefix]. Give users that must not
+// block each other, such as staging and production, different values of [fencelock.Prefix].
 //
 // NewAdvisory does not work with a Galera cluster, with a replication group that has several primaries, or behind a proxy that
 // shares connections between clients. The name on the server is the SHA-256 of prefix and name, in lower-case hex.
 func NewAdvisory(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {
 	return open("NewAdvisory", db, append(opts[:len(opts):len(opts)], fixTTL), func(s settings) lockDriver {
-		return newSessions(s, advisoryMethod{}, freeAdvisory)
+		return newSessions(s, advisoryMethod{})
 	})
 }
 
@@ -58,12 +63,12 @@ func (c *conn) tokenRequest(r lease.Request) values {
 // retryingConn is a conn outside of a transaction. It repeats statements after a deadlock and the like.
 type retryingConn struct{ *conn }
 
-func (c retryingConn) exec(ctx context.Context, text string) (result uint64, err error) {
+func (c retryingConn) exec(ctx context.Context, text string) (res result, err error) {
 	err = sqlkit.Retry(ctx, isRetryable, func() error {
-		result, err = c.conn.exec(ctx, text)
+		res, err = c.conn.exec(ctx, text)
 		return err
 	})
-	return result, err
+	return res, err
 }
 
 // getLock takes the lock of the server that has this name.
@@ -78,25 +83,35 @@ func (c *conn) getLock(ctx context.Context, name string, r lease.Request, wait b
 
 // tryGetLock waits for the lock for a limited time. If somebody interrupts the statement, it asks again.
 func (c *conn) tryGetLock(ctx context.Context, name string, wait time.Duration) error {
-	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
-		var got sql.NullInt64
-		err := c.row(ctx, fmt.Sprintf("SELECT GET_LOCK('%s', %.0f)", name, wait.Seconds()), &got)
-		if err == nil {
-			err = granted(got)
-		}
-		if err != errNoAnswer && !interrupted(err) && !isRetryable(err) {
-			return err
-		}
-		if !sleep(ctx, pause) {
-			return errors.Join(err, ctx.Err())
-		}
-		// The session may have got the lock just before the interruption. It would then have the lock twice, but release it
-		// only once.
-		if err := c.releaseLock(ctx, name); err != nil && !errors.Is(err, fencelock.ErrLost) {
+	text := fmt.Sprintf("SELECT IF(%s, GET_LOCK('%s', %.0f), %d)", c.isSameSession(), name, wait.Seconds(), otherSession)
+	again := func(err error) bool { return errors.Is(err, errNoAnswer) || interrupted(err) || isRetryable(err) }
+	repeated := false
+	for {
+		start := time.Now()
+		err := sqlkit.Retry(ctx, again, func() error {
+			// The session may have got the lock just before the interruption. It would then have the lock
+			// twice, but release it only once.
+			if repeated {
+				if err := c.releaseLock(ctx, name); err != nil && !errors.Is(err, fencelock.ErrLost) {
+					return err
+				}
+			}
+			repeated = true
+			var got sql.NullInt64
+			if err := c.row(ctx, text, &got); err != nil {
+				return err
+			}
+			return granted(got)
+		})
+		// A job that kills long queries may interrupt a waiter any number of times.
+		if !again(err) || wait == 0 || time.Since(start) < shortWait || ctx.Err() != nil {
 			return err
 		}
 	}
 }
+
+// otherSession is what tryGetLock selects instead of GET_LOCK if another session runs the statement.
+const otherSession = 2
 
 var errNoAnswer = errors.New("the server interrupted GET_LOCK and did not say who has the lock")
 
@@ -107,6 +122,8 @@ func granted(got sql.NullInt64) error {
 		return nil
 	case got.Valid && got.Int64 == 0:
 		return &fencelock.HeldError{}
+	case got.Valid && got.Int64 == otherSession:
+		return errOtherSession
 	}
 	return errNoAnswer
 }
@@ -120,17 +137,23 @@ func (c *conn) releaseLock(ctx context.Context, name string) error {
 	return err
 }
 
-// freeAdvisory asks about a hundred names at a time.
-func freeAdvisory(ctx context.Context, d *sessions, keys []sqlkit.Key) (int, error) {
-	for at := 0; at < len(keys); at += 100 {
-		part := keys[at:min(at+100, len(keys))]
-		var cases []string
-		for i, k := range part {
-			cases = append(cases, fmt.Sprintf("WHEN IS_FREE_LOCK('%s') THEN %d", k.Hex(), i))
+func (m advisoryMethod) free(ctx context.Context, d *sessions, names []string) (int, error) {
+	return d.firstFreeLock(ctx, names, func(int) bool { return true })
+}
+
+// firstFreeLock returns the index of the first candidate among names whose GET_LOCK is free, or -1. It
+// asks about a hundred names at a time.
+func (d *sessions) firstFreeLock(ctx context.Context, names []string, candidate func(i int) bool) (int, error) {
+	var cases []string
+	for i, name := range names {
+		if candidate(i) {
+			cases = append(cases, fmt.Sprintf("WHEN IS_FREE_LOCK('%s') THEN %d", d.method.lockName(name), i))
 		}
-		var free int
-		if err := d.pool.row(ctx, "SELECT CASE "+strings.Join(cases, " ")+" ELSE -1 END", &free); err != nil || free >= 0 {
-			return at + free, err
+	}
+	for part := range slices.Chunk(cases, 100) {
+		free := -1
+		if err := d.pool.row(ctx, "SELECT CASE "+strings.Join(part, " ")+" ELSE -1 END LIMIT 1", &free); err != nil || free >= 0 {
+			return free, err
 		}
 	}
 	return -1, nil

@@ -11,6 +11,7 @@ import (
 
 // The servers of these clusters do not know of each other's session locks.
 func TestSessionLocksRefuseClustersWithSeveralPrimaries(t *testing.T) {
+	t.Parallel()
 	cluster, settings := "replication group with several primaries", []string{
 		"--plugin-load-add=group_replication.so", "--group-replication-single-primary-mode=OFF",
 		"--group-replication-enforce-update-everywhere-checks=ON",

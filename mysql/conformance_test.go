@@ -2,8 +2,6 @@ package mysql_test
 
 import (
 	"os/exec"
-	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +14,7 @@ import (
 )
 
 func TestLeaseConformance(t *testing.T) {
+	t.Parallel()
 	locktest.Run(t, leases(t, func(*driver.Config) {}))
 }
 
@@ -27,18 +26,13 @@ func TestLeaseConformanceWithFoundRows(t *testing.T) {
 	locktest.Run(t, leases(t, otherSettings))
 }
 
-func TestAdvisoryConformance(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make test-long runs it")
-	}
-	locktest.Run(t, sessions(t, "advisory", otherSettings))
-}
-
-func TestRowConformance(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make test-long runs it")
-	}
-	locktest.Run(t, sessions(t, "row", func(*driver.Config) {}))
+// With -short, the two kinds of session locks run the core of the suite.
+func TestSessionConformance(t *testing.T) {
+	t.Parallel()
+	together(t,
+		subtest{"advisory", func(t *testing.T) { locktest.Run(t, sessions(t, "advisory", otherSettings)) }},
+		subtest{"row", func(t *testing.T) { locktest.Run(t, sessions(t, "row", func(*driver.Config) {})) }},
+	)
 }
 
 func otherSettings(c *driver.Config) {
@@ -78,6 +72,11 @@ func leasesAt(b locktest.Backend, server *testserver.MySQL) locktest.Backend {
 }
 
 func sessions(t *testing.T, style string, set func(*driver.Config)) locktest.Backend {
+	if testing.Short() {
+		b := backendAt(t, database(t), style, set)
+		b.Scope, b.FixedTTL, b.Session, b.TTL = locktest.ScopeCore, true, true, 2*time.Second
+		return b
+	}
 	b, server := backend(t, style, set)
 	return sessionsAt(b, server, style)
 }
@@ -89,27 +88,19 @@ func sessionsAt(b locktest.Backend, server *testserver.MySQL, style string) lock
 	return b
 }
 
+// lockName is the name of the GET_LOCK that a holder has. Released versions use the same.
+func lockName(style, name string) string {
+	if style == "row" {
+		return sqlkit.KeyOf("row of fencelock/" + name).Hex()
+	}
+	return sqlkit.KeyOf("fencelock/" + name).Hex()
+}
+
 // holderOf returns the thread that holds name.
 func holderOf(t testing.TB, server *testserver.MySQL, style, name string) string {
 	t.Helper()
-	if style == "advisory" {
-		return server.Strings("SELECT IS_USED_LOCK(?)", sqlkit.KeyOf("fencelock/"+name).Hex())[0]
-	}
-	key := sqlkit.KeyOf("fencelock/" + name).Hex()[:60] // the status shows 30 bytes
-	holder := ""
-	eventually(t, func() bool {
-		for _, trx := range strings.Split(server.Strings("SHOW ENGINE INNODB STATUS")[0], "---TRANSACTION ") {
-			if id := threadID.FindStringSubmatch(trx); id != nil && strings.Contains(trx, "`fencelock_rows`") &&
-				strings.Contains(trx, key) && !strings.Contains(trx, "LOCK WAIT") {
-				holder = id[1]
-			}
-		}
-		return holder != ""
-	}, "somebody holds the row")
-	return holder
+	return server.Strings("SELECT IS_USED_LOCK(?)", lockName(style, name))[0]
 }
-
-var threadID = regexp.MustCompile(`thread id (\d+)`)
 
 // kill ends a thread and waits until it is gone.
 func kill(t testing.TB, server *testserver.MySQL, thread string) {
@@ -124,6 +115,10 @@ func kill(t testing.TB, server *testserver.MySQL, thread string) {
 func backend(t *testing.T, style string, set func(*driver.Config)) (locktest.Backend, *testserver.MySQL) {
 	server := testserver.StartMySQL(t, append([]string{"--max-connections=3000", "--loose-log-warnings=0"}, watching...)...)
 	migrate(t, server)
+	return backendAt(t, server, style, set), server
+}
+
+func backendAt(t *testing.T, server *testserver.MySQL, style string, set func(*driver.Config)) locktest.Backend {
 	unmigrated := server.NewDatabase(t)
 	open := func(t testing.TB, dsn string, opts []fencelock.Option) locktest.Locker {
 		l, err := styles[style](dial(t, dsn, set), opts...)
@@ -146,9 +141,10 @@ func backend(t *testing.T, style string, set func(*driver.Config)) (locktest.Bac
 		Broken: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
 			return open(t, unmigrated.DSN(), opts)
 		},
-		TTL:    3 * time.Second,
+		TTL:   2 * time.Second,
+		Scope: locktest.ScopeDriver, Features: locktest.MinHold | locktest.Holder,
 		Worker: func(testing.TB) *exec.Cmd { return locktest.Self(dsnEnv+"="+server.DSN(), styleEnv+"="+style) },
-	}, server
+	}
 }
 
 const now = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"

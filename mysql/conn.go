@@ -3,7 +3,6 @@ package mysql
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"math"
@@ -11,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -84,7 +84,8 @@ func (d *sessions) connect(ctx context.Context) (*conn, error) {
 	}
 	c.inUse <- struct{}{} // until it is ready
 	defer func() { <-c.inUse }()
-	// Connections that were unused in the pool may be dead. Each of them fails only once. Even a new one may be dead:
+	// Connections that were unused in the pool may be dead, or lead to a former primary. Each of them
+	// fails only once. Even a new one may be dead:
 	// go-sql-driver closes it, but returns no error, if the context of withPool ends just as the login succeeds.
 	for dead := d.pool.db.Stats().Idle + 2; ; dead-- {
 		err = withPool(ctx, d.pool.db, func(ctx context.Context) (err error) {
@@ -96,11 +97,14 @@ func (d *sessions) connect(ctx context.Context) (*conn, error) {
 			return nil, err
 		}
 		err = c.prepare(ctx)
+		if err == nil && c.wasReadOnly && dead > 1 { // the last one is new, and its user may be allowed to write
+			err = errReplica
+		}
 		if err == nil {
 			break
 		}
 		discard(c.db)
-		if dead <= 0 || !connectionBroken(err) || ctx.Err() != nil {
+		if dead <= 0 || !connectionBroken(err) && !isReadOnly(err) || ctx.Err() != nil {
 			c.limit.leave(c)
 			return nil, err
 		}
@@ -111,23 +115,26 @@ func (d *sessions) connect(ctx context.Context) (*conn, error) {
 
 // prepare changes the settings of the session. They stay with the connection, which nobody else gets.
 func (c *conn) prepare(ctx context.Context) error {
-	variables, err := showVariables(ctx, c.db, "autocommit", "read_only", "wsrep_on", "group_replication_single_primary_mode")
+	// SHOW has no LIMIT.
+	if _, err := exec(ctx, c.db, "SET SESSION sql_select_limit = 1000"); err != nil {
+		return err
+	}
+	variables, err := showVariables(ctx, c.db,
+		"autocommit", "completion_type", "read_only", "wsrep_on", "group_replication_single_primary_mode")
 	if err == nil {
 		err = checkCluster(variables)
+	}
+	if err == nil {
+		err = c.pool.setAutocommit(variables["autocommit"], variables["completion_type"])
 	}
 	if err != nil {
 		return err
 	}
 	c.wasReadOnly = isOn(variables["read_only"])
-	if isOn(variables["autocommit"]) { // the other connections of the pool have the same setting
-		c.pool.autocommit.Store(autocommitOn)
-	} else {
-		c.pool.autocommit.Store(autocommitOff)
-	}
 	for _, set := range []string{
 		// The server ends the session, and with it the lock, when it has heard nothing for the TTL. No other setting may do
 		// that earlier, or end a statement that waits for a lock. The comments are for MariaDB and for MySQL only.
-		fmt.Sprintf("SET SESSION autocommit = 1, innodb_lock_wait_timeout = 1, wait_timeout = %.0f"+
+		fmt.Sprintf("SET SESSION autocommit = 1, completion_type = 0, innodb_lock_wait_timeout = 1, wait_timeout = %.0f"+
 			" /*M!100300 , idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0, idle_write_transaction_timeout = 0, max_statement_time = 0 */"+
 			" /*!50708 , max_execution_time = 0 */", math.Ceil(c.ttl.Seconds())),
 		// Not READ COMMITTED, because then no statement can write if the server has binlog_format=STATEMENT.
@@ -211,10 +218,10 @@ func (c *conn) use(ctx context.Context, f func(ctx context.Context) error) error
 }
 
 // exec implements runner, for the present user of the connection.
-func (c *conn) exec(ctx context.Context, text string) (uint64, error) {
-	result, err := exec(ctx, c.db, text)
+func (c *conn) exec(ctx context.Context, text string) (result, error) {
+	res, err := exec(ctx, c.db, text)
 	c.checkBroken(err)
-	return result, err
+	return res, err
 }
 
 // row implements runner, for the present user of the connection.
@@ -257,12 +264,15 @@ var errDemoted = errors.New("the server has become read-only, so another one is 
 // the connections to the old primary may stay open.
 func (c *conn) check(ctx context.Context) error {
 	var readOnly string
-	err := c.row(ctx, readOnlySQL, &readOnly)
+	var same sql.NullBool
+	err := c.row(ctx, "SELECT @@global.read_only, "+c.isSameSession(), &readOnly, &same)
 	switch {
 	case connectionBroken(err):
 		return err
 	case err != nil:
-		return nil // the server has answered
+		return nil //nolint:nilerr // the server has answered
+	case !same.Bool:
+		return errOtherSession
 	case isOn(readOnly) && !c.wasReadOnly:
 		return errDemoted
 	}
@@ -270,7 +280,14 @@ func (c *conn) check(ctx context.Context) error {
 	return nil
 }
 
-const readOnlySQL = "SELECT @@global.read_only"
+// isSameSession returns a condition that holds only in the session that c has begun. A proxy may send
+// a statement to another one, or connect again without telling us.
+func (c *conn) isSameSession() string {
+	return "IS_USED_LOCK('" + markerOf(c.id) + "') = CONNECTION_ID()"
+}
+
+var errOtherSession = errors.New("another session of the server has answered on the connection of the lock; " +
+	"behind a proxy that shares or replaces connections, use NewLease")
 
 // watchInterval is how often we check that the connection still works, because database/sql does not tell us when it
 // breaks.
@@ -344,20 +361,17 @@ func (c *conn) disconnect(next connState) {
 	c.limit.leave(c)
 }
 
-// discard closes a connection instead of giving it back to the pool, where it would keep our settings and perhaps a lock.
-func discard(db *sql.Conn) {
-	_ = db.Raw(func(any) error { return driver.ErrBadConn })
-	_ = db.Close()
-}
-
 // markerOf returns the name of a GET_LOCK that a session holds from its beginning to its end. It identifies the session.
 // The server's number of the connection does not, because it may belong to another connection after a restart.
-func markerOf(id string) string { return "fencelock-session-" + id }
+func markerOf(id string) string { return markerPrefix + id }
+
+const markerPrefix = "fencelock-session-"
 
 // kill ends a session if it also has the GET_LOCK with this name. It returns when the server has certainly ended the session,
 // and reports whether there was one.
 func (d *sessions) kill(ctx context.Context, marker, lockName string) (found bool, err error) {
-	find := fmt.Sprintf("SELECT CASE WHEN IS_USED_LOCK('%s') = IS_USED_LOCK('%s') THEN IS_USED_LOCK('%s') END", marker, lockName, marker)
+	find := fmt.Sprintf("SELECT CASE WHEN IS_USED_LOCK('%s') = IS_USED_LOCK('%s') THEN IS_USED_LOCK('%s') END LIMIT 1", marker, lockName, marker)
+	pauses := backoff.Backoff{Min: time.Millisecond, Max: 100 * time.Millisecond}
 	for {
 		var thread sql.NullInt64
 		if err := d.pool.row(ctx, find, &thread); err != nil || !thread.Valid {
@@ -367,8 +381,8 @@ func (d *sessions) kill(ctx context.Context, marker, lockName string) (found boo
 		if _, err := d.pool.exec(ctx, fmt.Sprintf("KILL CONNECTION %d", thread.Int64)); err != nil && number(err) != errNoThread {
 			return found, err
 		}
-		if !sleep(ctx, time.Millisecond) {
-			return found, ctx.Err()
+		if err = pauses.Sleep(ctx); err != nil {
+			return found, err
 		}
 	}
 }

@@ -140,6 +140,7 @@ func TestARepeatedReleaseIsNoLoss(t *testing.T) {
 
 // Rows that others have locked must not delay the renewal of other leases, however many they are.
 func TestLockedRowsDelayNoOtherRenewal(t *testing.T) {
+	t.Parallel()
 	d, s := newDriver(t)
 	rs := make([]lease.Request, 3*inFlight)
 	gs, errs := make([]lease.Grant, len(rs)), make([]error, len(rs))
@@ -161,7 +162,7 @@ func TestLockedRowsDelayNoOtherRenewal(t *testing.T) {
 		_, err := tx.Exec("SELECT 1 FROM fencelock_locks WHERE lock_key = x'" + sqlkit.KeyOf(r.Key).Hex() + "' FOR UPDATE")
 		require.NoError(t, err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
 	d.Renew(ctx, rs, gs, errs)
 	for i, err := range errs[locked:] {
@@ -184,7 +185,7 @@ func TestBlocksDoNotReachIntoTheFuture(t *testing.T) {
 		g, err := d.Try(ctx, r)
 		require.NoError(t, err)
 		require.Greater(t, g.First, last)
-		require.Less(t, g.Last-g.First, fencelock.Token(maxBlock))
+		require.Less(t, g.Last-g.First, fencelock.Token(lease.MaxTokens))
 		last = g.Last
 		s, err := d.readCounter(ctx, d.pool, values{key: sqlkit.KeyOf(r.Key)})
 		require.NoError(t, err)

@@ -87,6 +87,16 @@ func isRetryable(err error) bool {
 	return false
 }
 
+// isReadOnly reports whether the server, or the session, refuses to write. The statement has had no
+// effect, unless it was a COMMIT.
+func isReadOnly(err error) bool {
+	switch number(err) {
+	case errReadOnly, errReadOnlyTx, errReadOnlyMode:
+		return true
+	}
+	return errors.Is(err, errReplica)
+}
+
 // unprepared reports whether the server could not run a statement, or not as a prepared one. It has had no effect.
 func unprepared(err error) bool {
 	switch number(err) {
@@ -108,7 +118,7 @@ func interrupted(err error) bool {
 // connectionBroken reports whether err, the result of a statement, means that its connection cannot be used any more.
 // That is so if the server did not answer, or if it answered that it ends the session.
 func connectionBroken(err error) bool {
-	if err == nil || errors.Is(err, sql.ErrNoRows) {
+	if err == nil || errors.Is(err, sql.ErrNoRows) || errors.Is(err, errChain) {
 		return false
 	}
 	switch number(err) {
@@ -142,7 +152,7 @@ func explain(err error) error {
 // was no connection to send it on, it has had no effect.
 func definite(ctx context.Context, err error) error {
 	n := number(err)
-	if n != 0 && n != errAtCommit && ctx.Err() == nil || unsent(err) {
+	if n != 0 && n != errAtCommit && ctx.Err() == nil || unsent(err) || errors.Is(err, errChain) {
 		return lease.Definite(err)
 	}
 	return err

@@ -19,6 +19,9 @@ import (
 // commit. A rollback also undoes Admit. So does a rollback to a savepoint that was set before Admit, and then the fence
 // does not protect what you write afterwards.
 //
+// DDL, such as CREATE TABLE or TRUNCATE, commits the transaction without an error, and so do LOCK
+// TABLES and START TRANSACTION. The fence does not protect what you write afterwards either.
+//
 // If a process stops between Admit and COMMIT, it keeps the row locked, and the next holder has to wait in Admit. Let the
 // server end such transactions: set idle_transaction_timeout (MariaDB) or wait_timeout (MySQL) in the DSN, for example
 //
@@ -36,7 +39,7 @@ type Fence struct {
 
 // NewFence returns a fence for the rest of tx. Only the options fencelock.Prefix and TablePrefix are allowed.
 func NewFence(tx *sql.Tx, opts ...fencelock.Option) (*Fence, error) {
-	t, set, err := only("NewFence", opts, option.Prefix)
+	t, set, err := only("NewFence", opts, option.ForNames)
 	if err == nil && tx == nil {
 		err = fmt.Errorf("fencelock: mysql.NewFence: %w", errNilTx)
 	}
@@ -84,45 +87,46 @@ func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error
 }
 
 func (f *Fence) admit(ctx context.Context, name string, v values) error {
-	admissions, err := f.lockRow(ctx, v)
-	if err != nil || admissions == 0 { // a new row: nobody was admitted before
+	created, err := f.lockRow(ctx, v)
+	if err != nil || created && !v.strict {
 		return err
 	}
-	// Until now, this transaction has not changed the row. So its snapshot shows another number of admissions if, and only
-	// if, somebody was admitted after the snapshot was taken.
-	var seen uint64
+	// Until now, this transaction has not changed a row that was there. So its snapshot shows another
+	// number of admissions if, and only if, somebody was admitted after the snapshot was taken.
 	var claimed, written fencelock.Token
-	if err := f.tx.row(ctx, f.tables.text(snapshotSQL, v), &seen, &claimed, &written); err != nil {
-		return err
-	}
-	switch {
-	case seen != admissions:
+	switch err = f.tx.row(ctx, f.tables.text(snapshotSQL, v), &v.admissions, &claimed, &written); {
+	case errors.Is(err, sql.ErrNoRows):
 		return ErrReadBefore
+	case err != nil:
+		return err
 	case v.token < claimed:
 		return &fencelock.StaleError{Name: name, Have: v.token, Want: claimed}
 	case v.strict && v.token <= written: // a later Admit needs a greater token, if there is one
 		return &fencelock.StaleError{Name: name, Have: v.token, Want: max(written, written+1)}
 	}
-	_, err = f.tx.exec(ctx, f.tables.text(admitSQL, v))
+	res, err := f.tx.exec(ctx, f.tables.text(admitSQL, v))
+	if err == nil && res.rows == 0 {
+		return ErrReadBefore
+	}
 	return err
 }
 
-// lockRow locks the fence's row, and returns how often somebody has been admitted, or 0 if the row is new. If it has to
-// wait for too long, its error names the likely cause.
-func (f *Fence) lockRow(ctx context.Context, v values) (admissions uint64, err error) {
-	if err := ctx.Err(); err != nil {
-		return 0, err
+// lockRow locks the fence's row. It reports true if it has certainly created the row, and so admitted
+// the token. If it has to wait for too long, its error names the likely cause.
+func (f *Fence) lockRow(ctx context.Context, v values) (created bool, err error) {
+	if err = ctx.Err(); err != nil {
+		return false, err
 	}
-	admissions, err = f.tx.exec(ctx, f.tables.text(enterSQL, v))
+	res, err := f.tx.exec(ctx, f.tables.text(enterSQL, v))
 	switch {
 	case number(err) == errChanged: // with innodb_snapshot_isolation, the server itself compares the row with the snapshot
-		return 0, fmt.Errorf("%w (%w)", ErrReadBefore, err)
+		return false, fmt.Errorf("%w (%w)", ErrReadBefore, err)
 	case number(err) == errLockWait || err != nil && ctx.Err() != nil:
-		return 0, fmt.Errorf("the server did not answer in time, probably because another transaction has called Admit for this name and has not ended; "+
+		return false, fmt.Errorf("the server did not answer in time, probably because another transaction has called Admit for this name and has not ended; "+
 			"if its process is stopped, the server ends it after idle_transaction_timeout (MariaDB) or wait_timeout (MySQL), which you can set in the DSN; "+
 			"innodb_lock_wait_timeout limits how long Admit waits: %w", err)
 	}
-	return admissions, err
+	return res.value == uint64(v.token), err
 }
 
 // ErrNoRow means that StaleOrMissing found no row.

@@ -42,9 +42,13 @@ func admit(ctx context.Context, db *sql.DB, level sql.IsolationLevel, name strin
 }
 
 func TestFence(t *testing.T) {
+	t.Parallel()
 	s := database(t)
 	for _, level := range []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadCommitted} {
 		for _, found := range []bool{false, true} { // what the server counts as affected rows must not matter
+			if testing.Short() && found != (level == sql.LevelReadCommitted) {
+				continue
+			}
 			db := dial(t, s.DSN(), func(c *driver.Config) { c.ClientFoundRows, c.InterpolateParams = found, found })
 			locktest.RunFence(t, func(testing.TB) fencelock.Fence { return fences{db, level} })
 		}
@@ -207,8 +211,8 @@ func TestAdmitThatWaitedReadsTheNewest(t *testing.T) {
 			done <- err
 		}()
 		require.Eventually(t, func() bool {
-			return s.Strings("SELECT COUNT(*) FROM information_schema.INNODB_TRX WHERE trx_state = 'LOCK WAIT'")[0] == "1"
-		}, time.Minute, 200*time.Millisecond, "the other one waits") // MariaDB updates this table only if nobody has read it for 100 ms
+			return s.Strings("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'INSERT INTO `fencelock_fences`%'")[0] == "1"
+		}, time.Minute, 5*time.Millisecond, "the other one waits")
 		_, err = first.Exec("UPDATE account SET balance = balance - 10")
 		require.NoError(t, err)
 		require.NoError(t, first.Commit())
@@ -235,4 +239,21 @@ func TestStaleOrMissing(t *testing.T) {
 	require.ErrorContains(t, classify(2, 49), "NULL")
 	require.NotErrorIs(t, classify(1, 50), fencelock.ErrStale)
 	require.ErrorContains(t, mysql.StaleOrMissing(ctx, nil, "doc", 1, "SELECT 1"), "nil")
+}
+
+// An operator may insert a row with the default of admissions, which is 0.
+func TestFenceHonoursARowThatWasInsertedByHand(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	db := dial(t, s.DSN())
+	s.Exec("INSERT INTO fencelock_fences (lock_key, name, claimed) VALUES (" + keyOf("n") + ", 'n', 200)")
+	require.ErrorIs(t, admitOnce(long(t), db, "n", 100), fencelock.ErrStale)
+	require.NoError(t, admitOnce(long(t), db, "n", 300))
+	require.ErrorIs(t, admitOnce(long(t), db, "n", 200), fencelock.ErrStale)
+
+	// The snapshot of this transaction does not show that the operator raises the fence.
+	tx := begin(t, db)
+	require.NoError(t, tx.QueryRow("SELECT COUNT(*) FROM fencelock_fences").Scan(new(int)))
+	s.Exec("UPDATE fencelock_fences SET claimed = 500")
+	require.Error(t, admitIn(long(t), tx, "n", 400))
 }

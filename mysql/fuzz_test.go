@@ -16,8 +16,8 @@ func FuzzStatements(f *testing.F) {
 	t := tables{"`l`", "`r`", "`f`"}
 	f.Fuzz(func(tt *testing.T, name, attempt string, token int64, n int) {
 		v := values{key: sqlkit.KeyOf(name), name: name, attempt: attempt, locker: attempt, queueID: attempt, holder: name, n: n}
-		for _, statement := range []string{takeSQL, createSQL, enqueueSQL, readSQL, renewSQL, releaseSQL, keepSQL, cancelSQL, counterSQL, issueSQL, issueNewSQL, enterSQL} {
-			text := t.text(statement, v)
+		for _, s := range []statement{takeSQL, enqueueSQL, readSQL, renewSQL, releaseSQL, keepSQL, cancelSQL, counterSQL, issueSQL, swapZeroSQL, enterSQL} {
+			text := t.text(s, v)
 			for i, quoted := range strings.Split(text, "'") {
 				if i%2 == 1 && strings.ContainsAny(quoted, "\\?$") {
 					tt.Errorf("%q is in the quotes of %s", quoted, text)
@@ -26,7 +26,7 @@ func FuzzStatements(f *testing.F) {
 			if strings.Count(text, "'")%2 != 0 {
 				tt.Errorf("a quote is open in %s", text)
 			}
-			text, args := t.prepared(statement, v)
+			text, args := t.prepared(s, v)
 			if strings.Count(text, "?") != len(args) {
 				tt.Errorf("%d arguments for %s", len(args), text)
 			}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -24,27 +25,38 @@ func (d *sessions) holderOf(ctx context.Context, r runner, key string) (holder s
 	return holder, err
 }
 
+// errReplica is for a read-only server, which does not know the session locks of its primary.
+var errReplica = errors.New(readOnlyAdvice)
+
 // readStatus also returns the session that got the last token. That is the holder, if one of our sessions has the lock.
 func (d *sessions) readStatus(ctx context.Context, key string) (sessionID string, _ fencelock.Status, err error) {
-	var readOnly string
-	if err := d.pool.row(ctx, readOnlySQL, &readOnly); err == nil && isOn(readOnly) {
-		return "", fencelock.Status{}, errors.New(readOnlyAdvice) // a replica does not know the session locks of its primary
-	}
-	id := sqlkit.KeyOf(key)
-	s, err := d.readCounter(ctx, d.pool, values{key: id})
+	err = d.pool.run(ctx, func(q querier) error {
+		var readOnly string
+		if rowErr := row(ctx, q, "SELECT @@global.read_only LIMIT 1", &readOnly); rowErr != nil || !isOn(readOnly) {
+			return rowErr
+		}
+		return errReplica
+	})
 	if err != nil {
 		return "", fencelock.Status{}, err
 	}
-	free, err := d.free(ctx, []sqlkit.Key{id})
+	s, err := d.readCounter(ctx, d.pool, values{key: sqlkit.KeyOf(key)})
+	if err != nil {
+		return "", fencelock.Status{}, err
+	}
+	free, err := d.free(ctx, []string{key})
 	status := fencelock.Status{Token: fencelock.Token(s.token), Waiters: -1}
 	if free < 0 {
-		status.Held, status.Token, status.Since = true, s.first, time.UnixMicro(int64(s.first))
+		status.Held, status.Token = true, s.first
+		if s.first != 0 { // otherwise the holder has no token in this database
+			status.Since = time.UnixMicro(int64(s.first))
+		}
 	}
 	return s.locker, status, err
 }
 
 var errNoSession = errors.New("somebody holds the lock, but Break cannot find the session; " +
-	"the holder may be a TxLock or another program: look for it in SHOW PROCESSLIST")
+	"the holder may be a TxLock, a Locker of another database or another program: look for it in SHOW PROCESSLIST")
 
 // maxBreakTries is how often Break looks again for a holder that it cannot find. A session that got the lock a moment ago
 // has no tokens yet, and Status shows those of the session before it.
@@ -63,8 +75,8 @@ func (d *sessions) Break(ctx context.Context, key string, first fencelock.Token)
 		if found, err := d.kill(ctx, markerOf(sessionID), d.method.lockName(key)); err != nil || found {
 			return err
 		}
-		if !sleep(ctx, time.Millisecond) {
-			return ctx.Err()
+		if err = backoff.Sleep(ctx, time.Millisecond); err != nil {
+			return err
 		}
 	}
 	return errNoSession

@@ -34,47 +34,44 @@ func NewLease(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {
 type leases struct {
 	*sqllease.Driver
 	tables
-	*committingPool
+	*pool
 	stmts stmts
 }
 
 func newLeases(s settings) lockDriver {
-	d := &leases{tables: s.tables, committingPool: newCommittingPool(s.pool)}
+	d := &leases{tables: s.tables, pool: s.pool}
 	d.Driver = sqllease.New(leaseTable{d}, nil, s.Set)
 	return d
 }
 
-func (d *leases) free(ctx context.Context, keys []sqlkit.Key) (int, error) {
-	taken, err := d.column(ctx, d.text(heldSQL, values{keys: keys}))
+func (d *leases) free(ctx context.Context, names []string) (int, error) {
+	keys := keysOf(names)
+	taken, err := d.keys(ctx, d.text(heldSQL, values{keys: keys}))
 	return firstWithout(keys, taken), err
 }
 
 // Idle implements lease.Idler.
 func (d *leases) Idle(context.Context) error { return d.stmts.close() }
 
-// change runs a statement that changes one row. The result is that of runner.exec. The statement is repeated if somebody has
+// change runs a statement that changes one row. The statement is repeated if somebody has
 // interrupted it or if the connection broke. In the second case, repeated is true, because the server may still carry out
 // the first copy.
-func (d *leases) change(ctx context.Context, statement string, v values) (result uint64, repeated bool, err error) {
+func (d *leases) change(ctx context.Context, s statement, v values) (res result, repeated bool, err error) {
 	broken := func(err error) bool { return connectionBroken(err) && !unsent(err) }
 	again := func(err error) bool { return broken(err) || interrupted(err) }
 	err = sqlkit.Retry(ctx, again, func() error {
-		if d.autocommit.Load() == autocommitOn {
-			result, err = d.run(ctx, statement, v)
-		} else {
-			result, err = d.exec(ctx, d.text(statement, v))
-		}
+		res, err = d.run(ctx, s, v)
 		repeated = repeated || broken(err)
 		return err
 	})
 	if !repeated {
 		err = definite(ctx, err)
 	}
-	return result, repeated, err
+	return res, repeated, err
 }
 
 // leaseTable implements sqllease.Table. Each change is one statement, because a process that is stopped in the middle of a
-// longer transaction would keep the row locked. Only with autocommit=0 does a COMMIT have to follow.
+// longer transaction would keep the row locked.
 type leaseTable struct{ *leases }
 
 func valuesOf(a sqllease.Attempt) values {
@@ -89,22 +86,19 @@ func (leaseTable) MaxToken() int64 { return maxToken }
 func (leaseTable) IsClosed(err error) bool { return poolClosed(err) }
 
 func (t leaseTable) Take(ctx context.Context, a sqllease.Attempt) (lease.Grant, bool, error) {
-	return t.grant(ctx, takeSQL, a)
-}
-
-func (t leaseTable) Create(ctx context.Context, a sqllease.Attempt) (lease.Grant, bool, error) {
-	return t.grant(ctx, createSQL, a)
-}
-
-func (t leaseTable) grant(ctx context.Context, statement string, a sqllease.Attempt) (lease.Grant, bool, error) {
 	g := lease.Grant{Since: time.Now(), TTL: a.TTL}
-	result, repeated, err := t.change(ctx, statement, valuesOf(a))
+	res, repeated, err := t.change(ctx, takeSQL, valuesOf(a))
 	g.State = repeated
-	if err != nil || result == 0 {
+	if err != nil || res.value == 0 {
 		return g, false, err
 	}
-	g.First, g.Last, err = blockOf(result)
+	g.First, g.Last, err = blockOf(res.value)
 	return g, err == nil, err
+}
+
+// Create is Take, which creates a missing row itself.
+func (t leaseTable) Create(ctx context.Context, a sqllease.Attempt) (lease.Grant, bool, error) {
+	return t.Take(ctx, a)
 }
 
 func (t leaseTable) Enqueue(ctx context.Context, a sqllease.Attempt) (sqllease.Row, error) {
@@ -141,7 +135,7 @@ const inFlight = 16
 // Renew leaves out the rows that other transactions have locked, if there are more leases than it can renew at the same time.
 // Otherwise the first 16 of these rows would stop the renewal of all other leases. The caller then uses RenewOne for them.
 func (t leaseTable) Renew(ctx context.Context, as []sqllease.Attempt, gs []lease.Grant, errs []error) {
-	var unlocked map[string]bool
+	var unlocked map[sqlkit.Key]bool
 	if len(as) > inFlight {
 		unlocked, _ = t.unlocked(ctx, as) // after an error, it is nil, and we try to renew all of them
 	}
@@ -161,7 +155,7 @@ func (t leaseTable) Renew(ctx context.Context, as []sqllease.Attempt, gs []lease
 		})
 	}
 	for i, a := range as {
-		if unlocked == nil || unlocked[sqlkit.KeyOf(a.Key).Hex()] {
+		if unlocked == nil || unlocked[sqlkit.KeyOf(a.Key)] {
 			next <- i
 		} else {
 			errs[i] = sqllease.ErrNotRenewed
@@ -171,15 +165,15 @@ func (t leaseTable) Renew(ctx context.Context, as []sqllease.Attempt, gs []lease
 	running.Wait()
 }
 
-// unlocked returns the keys, in hex, of the leases whose rows nobody has locked.
-func (t leaseTable) unlocked(ctx context.Context, as []sqllease.Attempt) (map[string]bool, error) {
-	all := make(map[string]bool)
+// unlocked returns the keys of the leases whose rows nobody has locked.
+func (t leaseTable) unlocked(ctx context.Context, as []sqllease.Attempt) (map[sqlkit.Key]bool, error) {
+	all := make(map[sqlkit.Key]bool)
 	for part := range slices.Chunk(as, 500) {
 		keys := make([]sqlkit.Key, len(part))
 		for i, a := range part {
 			keys[i] = sqlkit.KeyOf(a.Key)
 		}
-		found, err := t.column(ctx, t.text(unlockedLeasesSQL, values{keys: keys}))
+		found, err := t.keys(ctx, t.text(unlockedLeasesSQL, values{keys: keys}))
 		if err != nil {
 			return nil, err
 		}
@@ -192,23 +186,23 @@ func (t leaseTable) unlocked(ctx context.Context, as []sqllease.Attempt) (map[st
 
 func (t leaseTable) RenewOne(ctx context.Context, a sqllease.Attempt) (sent time.Time, err error) {
 	sent = time.Now()
-	result, _, err := t.change(ctx, renewSQL, valuesOf(a))
-	if err == nil && result == 0 {
+	res, _, err := t.change(ctx, renewSQL, valuesOf(a))
+	if err == nil && !res.matched() {
 		err = sqllease.ErrNotRenewed
 	}
 	return sent, err
 }
 
 func (t leaseTable) Release(ctx context.Context, a sqllease.Attempt) (bool, error) {
-	result, _, err := t.change(ctx, releaseSQL, valuesOf(a))
-	return result != 0, err
+	res, _, err := t.change(ctx, releaseSQL, valuesOf(a))
+	return res.matched(), err
 }
 
 func (t leaseTable) Keep(ctx context.Context, a sqllease.Attempt, left time.Duration) (bool, error) {
 	v := valuesOf(a)
 	v.ttl = left
-	result, _, err := t.change(ctx, keepSQL, v)
-	return result != 0, err
+	res, _, err := t.change(ctx, keepSQL, v)
+	return res.matched(), err
 }
 
 func (t leaseTable) Cancel(ctx context.Context, a sqllease.Attempt) error {

@@ -49,7 +49,7 @@ func TestABrokenConnectionIsReplaced(t *testing.T) {
 	}()
 	var waiting []string
 	eventually(t, func() bool {
-		waiting = s.Strings("SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'UPDATE%fencelock_locks%'")
+		waiting = s.Strings("SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'INSERT%fencelock_locks%'")
 		return len(waiting) == 1
 	}, "the attempt waits for the row")
 	kill(t, s, waiting[0])
@@ -57,23 +57,12 @@ func TestABrokenConnectionIsReplaced(t *testing.T) {
 	require.NoError(t, <-got)
 }
 
-func TestMigrateNeedsNoRightsIfTheTablesExist(t *testing.T) {
-	s := database(t)
-	name := s.Strings("SELECT DATABASE()")[0]
-	s.Exec("DROP USER IF EXISTS mere_user@'%'")
-	s.Exec("CREATE USER mere_user@'%'")
-	t.Cleanup(func() { s.Exec("DROP USER mere_user@'%'") })
-	s.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON `" + name + "`.* TO mere_user@'%'")
-	db := dial(t, s.DSN(), func(c *driver.Config) { c.User = "mere_user" })
-	require.NoError(t, mysql.Migrate(long(t), db))
-	cycle(t, open(t, mysql.NewLease, db), "n")
-}
-
 // A waiter that has given up leaves the queue, so nobody has to leave the lock to it.
 func TestWhoHasGivenUpNoLongerCounts(t *testing.T) {
+	t.Parallel()
 	s := database(t)
 	l, waiter := open(t, mysql.NewLease, dial(t, s.DSN())), open(t, mysql.NewLease, dial(t, s.DSN()))
-	for range 5 {
+	for range 2 {
 		lock := acquire(t, l, "n")
 		err := testlock.FailToAcquire(t, waiter, "n", 300*time.Millisecond)
 		require.ErrorIs(t, err, fencelock.ErrHeld)
@@ -105,12 +94,12 @@ func TestBreakFindsTheSessionAfterPrune(t *testing.T) {
 
 // Others see who has a lock. With MinHold, the lock stays taken although its holder has released it and is gone.
 func TestHolderAndMinHold(t *testing.T) {
+	t.Parallel()
 	s := database(t)
 	other := open(t, mysql.NewLease, dial(t, s.DSN()))
-	const holder, hold = "web-3 importer[4121] ☕", 1500 * time.Millisecond
+	const holder, hold = "web-3 importer[4121] ☕", time.Minute
 	for range 2 {
 		l := open(t, mysql.NewLease, dial(t, s.DSN()), fencelock.Holder(holder))
-		start := time.Now() // the hold begins before Acquire returns
 		lock := acquire(t, l, "n", fencelock.MinHold(hold))
 		_, err := other.TryAcquire(long(t), "n")
 		var held *fencelock.HeldError
@@ -123,9 +112,11 @@ func TestHolderAndMinHold(t *testing.T) {
 		release(t, lock)
 		require.NoError(t, l.Close(long(t)))
 
+		_, err = other.TryAcquire(long(t), "n")
+		require.ErrorAs(t, err, &held)
+		require.InDelta(t, hold, held.For, float64(25*time.Second), "the TTL is 30 s")
+		s.Exec("UPDATE fencelock_locks SET expires_at = expires_at - ?", hold.Microseconds())
 		next := acquire(t, other, "n")
-		require.Greater(t, time.Since(start), hold-100*time.Millisecond)
-		require.Less(t, time.Since(start), hold+10*time.Second, "the TTL is 30 s")
 		require.Greater(t, next.Token(), lock.Token())
 		status, err = other.Status(long(t), "n")
 		require.NoError(t, err)

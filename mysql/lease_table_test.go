@@ -11,7 +11,7 @@ import (
 	"github.com/fencelock/fencelock/internal/sqllease"
 )
 
-// take.sql and the rule in Go agree about who may have the lock.
+// takeSQL and the rule in Go agree about who may have the lock.
 func TestTheServerAndTheRulesAgree(t *testing.T) {
 	d, s := newDriver(t)
 	attempt := func(name string) sqllease.Attempt {
@@ -42,6 +42,7 @@ func TestTheServerAndTheRulesAgree(t *testing.T) {
 
 // If the server's clock is set back by an hour, a lease seems to last for an hour longer.
 func TestAClockThatIsSetBackDoesNotProlongALease(t *testing.T) {
+	t.Parallel()
 	d, s := newDriver(t)
 	r := asks("dead")
 	r.TTL = time.Second

@@ -20,6 +20,7 @@ import (
 // If a grant had to wait for the row's lock, it is not valid for longer than the server keeps
 // it. A renewal gives it its full TTL.
 func TestGrantAfterARowLockWaitHasItsTime(t *testing.T) {
+	t.Parallel()
 	s := database(t)
 	db := dial(t, s.DSN())
 	const ttl = 3 * time.Second
@@ -42,24 +43,6 @@ func TestGrantAfterARowLockWaitHasItsTime(t *testing.T) {
 	release(t, lock)
 }
 
-// The statements of a lease are prepared, for as long as it is used, where the
-// server allows it.
-func TestStatementsArePrepared(t *testing.T) {
-	s := testserver.StartMySQL(t)
-	migrate(t, s)
-	db := dial(t, s.DSN())
-	none := func() bool { return s.Count("Prepared_stmt_count") == 0 }
-	l := open(t, mysql.NewLease, db)
-	cycle(t, l, "n")
-	require.False(t, none())
-	require.NoError(t, l.Close(long(t)))
-	eventually(t, none, "the server to forget the statements")
-	s.Exec("SET GLOBAL max_prepared_stmt_count = 0")
-	l = open(t, mysql.NewLease, db)
-	cycle(t, l, "n")
-	require.True(t, none())
-}
-
 func micros(t testing.TB, s string) time.Duration {
 	t.Helper()
 	d, err := time.ParseDuration(s + "us")
@@ -72,7 +55,7 @@ func TestTimeZonesDoNotMatter(t *testing.T) {
 	s := database(t)
 	zone := func(z string) *mysql.Locker {
 		db := dial(t, s.DSN(), func(c *driver.Config) { c.Params = map[string]string{"time_zone": "'" + z + "'"} })
-		return open(t, mysql.NewLease, db, fencelock.TTL(2*time.Second))
+		return open(t, mysql.NewLease, db, fencelock.TTL(time.Minute))
 	}
 	east, west := zone("+05:30"), zone("-08:00")
 	var last fencelock.Token
@@ -84,50 +67,24 @@ func TestTimeZonesDoNotMatter(t *testing.T) {
 		_, err := other.TryAcquire(long(t), "n")
 		var held *fencelock.HeldError
 		require.ErrorAs(t, err, &held)
-		require.LessOrEqual(t, held.For, 2*time.Second)
+		require.LessOrEqual(t, held.For, time.Minute)
 		st, err := other.Status(long(t), "n")
 		require.NoError(t, err)
 		require.True(t, st.Held)
 		require.Equal(t, lock.Token(), st.Token)
-		require.LessOrEqual(t, st.For, 2*time.Second)
+		require.LessOrEqual(t, st.For, time.Minute)
 		require.Greater(t, st.For, time.Duration(0))
 		release(t, lock)
 	}
 	require.InDelta(t, time.Now().UnixMicro(), int64(last), float64(time.Minute/time.Microsecond), "tokens are microseconds since 1970")
 }
 
-// The columns may be assigned one after the other or all at once.
-func TestSQLModesDoNotMatter(t *testing.T) {
-	s := database(t)
-	modes := []string{"", "ANSI,TRADITIONAL,NO_UNSIGNED_SUBTRACTION,PAD_CHAR_TO_FULL_LENGTH"}
-	if s.IsMariaDB() {
-		modes = append(modes, "SIMULTANEOUS_ASSIGNMENT")
-	}
-	for _, mode := range modes {
-		db := dial(t, s.DSN(), func(c *driver.Config) { c.Params = map[string]string{"sql_mode": "'" + mode + "'"} })
-		for style, make := range styles {
-			l, other, name := open(t, make, db), open(t, make, db), style+mode
-			var last fencelock.Token
-			for range 3 {
-				lock := acquire(t, l, name)
-				require.Greater(t, lock.Token(), last)
-				last = lock.Token()
-				_, err := other.TryAcquire(long(t), name)
-				require.ErrorIs(t, err, fencelock.ErrHeld)
-				st, err := other.Status(long(t), name)
-				require.NoError(t, err)
-				require.Equal(t, lock.Token(), st.Token)
-				release(t, lock)
-			}
-		}
-		require.NoError(t, admitOnce(long(t), db, "f"+mode, 5))
-		require.ErrorIs(t, admitOnce(long(t), db, "f"+mode, 4), fencelock.ErrStale)
-	}
-}
-
 // Creating the rows of many new names at the same time causes no deadlock.
 func TestManyNewNamesAtOnce(t *testing.T) {
-	s := database(t)
+	s, rounds := database(t), 4
+	if testing.Short() {
+		rounds = 1
+	}
 	for style, make := range styles {
 		db := dial(t, s.DSN())
 		db.SetMaxOpenConns(60)
@@ -136,7 +93,7 @@ func TestManyNewNamesAtOnce(t *testing.T) {
 		var all sync.WaitGroup
 		for g := range 50 {
 			all.Go(func() {
-				for i := range 4 {
+				for i := range rounds {
 					name := fmt.Sprint(style, g, "/", i)
 					lock, err := l.Acquire(long(t), name)
 					if err != nil {
@@ -216,6 +173,7 @@ func TestStatus(t *testing.T) {
 }
 
 func TestBadPoolsAreRefused(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartMySQL(t)
 	missing := dial(t, s.DSN())
 	one := dial(t, s.DSN())

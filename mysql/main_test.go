@@ -2,6 +2,8 @@ package mysql_test
 
 import (
 	"database/sql"
+	sqldriver "database/sql/driver"
+	"flag"
 	"os"
 	"testing"
 	"time"
@@ -27,6 +29,9 @@ type constructor = func(db *sql.DB, opts ...fencelock.Option) (*mysql.Locker, er
 var styles = map[string]constructor{"lease": mysql.NewLease, "advisory": mysql.NewAdvisory, "row": mysql.NewRow}
 
 func TestMain(m *testing.M) {
+	// Most tests wait, so more of them can run than there are processors. GET_LOCK names belong to the
+	// whole server: a parallel test with session locks on the shared one needs names of its own.
+	_ = flag.Set("test.parallel", "6")
 	_ = driver.SetLogger(&driver.NopLogger{}) // connections are cut on purpose
 	locktest.Work(func(opts ...fencelock.Option) (locktest.Locker, error) {
 		db, err := sql.Open("mysql", os.Getenv(dsnEnv))
@@ -42,14 +47,23 @@ func TestMain(m *testing.M) {
 // dial returns a pool that ends with the test.
 func dial(t testing.TB, dsn string, set ...func(*driver.Config)) *sql.DB {
 	t.Helper()
+	return poolOf(t, connector(t, dsn, set...))
+}
+
+func connector(t testing.TB, dsn string, set ...func(*driver.Config)) sqldriver.Connector {
+	t.Helper()
 	c, err := driver.ParseDSN(dsn)
 	require.NoError(t, err)
 	for _, f := range set {
 		f(c)
 	}
-	connector, err := driver.NewConnector(c)
+	made, err := driver.NewConnector(c)
 	require.NoError(t, err)
-	db := sql.OpenDB(connector)
+	return made
+}
+
+func poolOf(t testing.TB, c sqldriver.Connector) *sql.DB {
+	db := sql.OpenDB(c)
 	db.SetMaxIdleConns(20) // else the tests of contention open a connection for each statement
 	db.SetConnMaxIdleTime(time.Second)
 	t.Cleanup(func() { _ = db.Close() })

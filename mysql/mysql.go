@@ -8,7 +8,8 @@
 //	...
 //	err = fencelock.WithLock(ctx, locker, "invoices/2026-11", work)
 //
-// There are three kinds of locks. Locks of different kinds do not exclude each other.
+// There are three kinds of locks. Locks of different kinds do not exclude each other. The page
+// docs/mysql.md lists the servers, settings and grants that they need.
 //
 //   - [NewLease]: a row says who has the lock and until when. The lock needs no connection of its own, so this kind suits
 //     many locks, proxies and poolers. Choose it unless you have a reason not to.
@@ -56,18 +57,18 @@ type Locker struct {
 type lockDriver interface {
 	lease.Driver
 	lease.Inspector
-	// free returns the index of the first key that is free at the moment, or -1.
-	free(ctx context.Context, keys []sqlkit.Key) (int, error)
+	// free returns the index of the first prefix + name that is free at the moment, or -1.
+	free(ctx context.Context, names []string) (int, error)
 }
 
 type settings struct {
 	option.Set
 	tables
-	pool
+	pool *pool
 }
 
 func open(what string, db *sql.DB, opts []fencelock.Option, make func(settings) lockDriver) (*Locker, error) {
-	set, err := lease.Settings("mysql", opts, prefixKey)
+	set, err := lease.Options("mysql."+what, option.ForLocker, opts, prefixKey)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +82,7 @@ func open(what string, db *sql.DB, opts []fencelock.Option, make func(settings) 
 	if err != nil {
 		return nil, fmt.Errorf("fencelock: mysql.%s: %w", what, err)
 	}
-	d := make(settings{set, t, pool{db}})
+	d := make(settings{set, t, newPool(db)})
 	return &Locker{lease.New(d, set), d}, nil
 }
 
@@ -99,9 +100,9 @@ func (l *Locker) TryAcquire(ctx context.Context, name string, opts ...fencelock.
 // fencelock.ErrHeld. Each call looks at the names in another random order, so that callers do not compete for the first.
 func (l *Locker) TryAny(ctx context.Context, names ...string) (fencelock.Lock, error) {
 	return sqlkit.Any(ctx, names, func(ctx context.Context, names []string) (int, error) {
-		keys := make([]sqlkit.Key, len(names))
+		keys := make([]string, len(names))
 		for i, name := range names {
-			keys[i] = sqlkit.KeyOf(l.engine.Key(name))
+			keys[i] = l.engine.Key(name)
 		}
 		return l.driver.free(ctx, keys)
 	}, func(ctx context.Context, name string) (fencelock.Lock, error) {

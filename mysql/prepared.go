@@ -5,8 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"sync"
-
-	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 // stmts keeps prepared statements. database/sql prepares each of them on a connection when it first runs there. This is worth
@@ -17,22 +15,31 @@ type stmts struct {
 	open  map[string]*sql.Stmt // by text; nil while a goroutine prepares the statement
 }
 
-// run runs a prepared statement, or its text if it is not prepared. It returns the same as runner.exec.
-func (d *leases) run(ctx context.Context, statement string, v values) (result uint64, err error) {
-	text, args := d.prepared(statement, v)
+// run runs a prepared statement, or its text if it cannot be prepared.
+func (d *leases) run(ctx context.Context, s statement, v values) (res result, err error) {
+	err = d.pool.run(ctx, func(q querier) error {
+		if q == d.db { // database/sql cannot run a statement of the pool on a given connection
+			if res, err = d.runPrepared(ctx, s, v); !unprepared(err) && !errors.Is(err, errNotPrepared) {
+				return err
+			}
+		}
+		res, err = exec(ctx, q, d.text(s, v))
+		return err
+	})
+	return res, err
+}
+
+var errNotPrepared = errors.New("the statement is not prepared")
+
+func (d *leases) runPrepared(ctx context.Context, s statement, v values) (result, error) {
+	text, args := d.prepared(s, v)
 	stmt := d.stmts.take(ctx, d.db, text)
 	defer d.stmts.give()
-	if stmt != nil {
-		err = sqlkit.Retry(ctx, isRetryable, func() error {
-			res, err := stmt.ExecContext(ctx, args...)
-			result, err = resultOf(ctx, res, err)
-			return err
-		})
+	if stmt == nil {
+		return result{}, errNotPrepared
 	}
-	if stmt == nil || unprepared(err) {
-		return d.exec(ctx, d.text(statement, v))
-	}
-	return result, err
+	res, err := stmt.ExecContext(ctx, args...)
+	return resultOf(ctx, res, err)
 }
 
 // take returns a statement that stays open until give. It returns nil if the statement cannot be prepared, or if another

@@ -13,11 +13,35 @@ import (
 	"github.com/fencelock/fencelock/mysql"
 )
 
+// These need a server of their own, because they read its counters.
+func TestPreparedStatements(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartMySQL(t)
+	migrate(t, s)
+	t.Run("Acquire closes none", func(t *testing.T) { acquireClosesNoStatement(t, s) })
+	t.Run("they last while the Locker is used", func(t *testing.T) { statementsArePrepared(t, s) })
+}
+
+// The statements of a lease are prepared, for as long as it is used, where the server allows it.
+func statementsArePrepared(t *testing.T, s *testserver.MySQL) {
+	db := dial(t, s.DSN())
+	db.SetConnMaxIdleTime(0)
+	none := func() bool { return s.Count("Prepared_stmt_count") == 0 }
+	eventually(t, none, "earlier connections end")
+	l := open(t, mysql.NewLease, db)
+	cycle(t, l, "n")
+	require.False(t, none())
+	require.NoError(t, l.Close(long(t)))
+	eventually(t, none, "the server to forget the statements")
+	s.Exec("SET GLOBAL max_prepared_stmt_count = 0")
+	l = open(t, mysql.NewLease, db)
+	cycle(t, l, "n")
+	require.True(t, none())
+}
+
 // To close a prepared statement, database/sql waits for the present user of its connection, and no context ends that wait. So
 // Acquire must not close one, even if several goroutines need the same statement for the first time.
-func TestAcquireClosesNoPreparedStatement(t *testing.T) {
-	server := testserver.StartMySQL(t)
-	migrate(t, server)
+func acquireClosesNoStatement(t *testing.T, server *testserver.MySQL) {
 	proxy := testserver.NewProxy(t, server.Addr())
 	db := dial(t, server.Via(proxy.Addr()))
 	db.SetConnMaxIdleTime(0)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,22 +15,16 @@ import (
 )
 
 // NewRow returns a Locker whose locks exclude [TxLock]. It does what NewAdvisory does, under other names. In addition, it
-// locks a row of the table fencelock_rows with SELECT … FOR UPDATE, in a transaction that stays open until the lock is
+// locks a row of the table fencelock_rows, in a transaction that stays open until the lock is
 // released.
 //
-// Everything that NewAdvisory says about connections, MinHold and the TTL applies here, too. Each Acquire also needs one more
+// Everything that NewAdvisory says about connections, MinHold, the TTL and Prefix applies here, too. Each Acquire also needs one more
 // connection of db for a moment, because the new fencing token must be committed while the transaction stays open.
 func NewRow(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {
 	return open("NewRow", db, append(opts[:len(opts):len(opts)], fixTTL), func(s settings) lockDriver {
-		return newSessions(s, rowMethod{}, freeRow)
+		return newSessions(s, rowMethod{})
 	})
 }
-
-const (
-	lockSQL = `SELECT 1 FROM $rows WHERE lock_key = $key FOR UPDATE`
-
-	keysSQL = `SELECT LOWER(HEX(lock_key)) FROM $rows WHERE lock_key IN ($keys)`
-)
 
 // rowMethod takes a lock with GET_LOCK first, and then the row. Sessions of NewRow wait for each other at the GET_LOCK,
 // where the server serves them in order and notices if one of them has died. So at most one of them waits for the row,
@@ -44,9 +39,9 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 		return err
 	}
 	v := values{key: sqlkit.KeyOf(r.Key), name: r.Key}
-	err := c.lockRow(ctx, v, " NOWAIT")
-	if !wait && errors.Is(err, fencelock.ErrHeld) {
-		err = c.lockRowAfterReaders(ctx, v)
+	err := c.probeRow(ctx, v)
+	if err == nil {
+		err = c.lockRow(ctx, v)
 	}
 	if !errors.Is(err, fencelock.ErrHeld) {
 		return err
@@ -63,7 +58,7 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 		return err
 	}
 	for errors.Is(err, fencelock.ErrHeld) {
-		err = c.lockRow(ctx, v, "")
+		err = c.lockRow(ctx, v)
 	}
 	if err != nil {
 		return err
@@ -71,25 +66,20 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 	return c.setLockWait(ctx, time.Second)
 }
 
-// lockRowAfterReaders is for a caller who does not want to wait for a holder, and has found the row locked. Somebody who only
-// reads the row also locks it for a moment, see freeRow. We try again for about a second while there are only such readers.
-func (c *conn) lockRowAfterReaders(ctx context.Context, v values) error {
-	for pause := time.Millisecond; pause < time.Second; pause *= 2 {
-		var key string
-		switch err := c.row(ctx, c.text(unlockedSQL, values{keys: []sqlkit.Key{v.key}}), &key); {
-		case errors.Is(err, sql.ErrNoRows): // it is not a reader
-			return &fencelock.HeldError{}
-		case err != nil:
-			return err
-		}
-		if !sleep(ctx, pause) {
-			return ctx.Err()
-		}
-		if err := c.lockRow(ctx, v, " NOWAIT"); !errors.Is(err, fencelock.ErrHeld) {
-			return err
-		}
+// probeRow returns ErrHeld at once if a TxLock has the row. lockRow would wait for a second first,
+// because an upsert has no NOWAIT. That wait still serves to outlast those who only read the row.
+func (c *conn) probeRow(ctx context.Context, v values) error {
+	return sqlkit.Retry(ctx, isRetryable, func() error {
+		_, err := c.exec(ctx, c.text(probeRowSQL, v))
+		return heldIfLocked(err)
+	})
+}
+
+func heldIfLocked(err error) error {
+	if n := number(err); n == errLockWait || n == errNoWait {
+		return &fencelock.HeldError{}
 	}
-	return &fencelock.HeldError{}
+	return err
 }
 
 func (c *conn) setLockWait(ctx context.Context, d time.Duration) error {
@@ -97,37 +87,26 @@ func (c *conn) setLockWait(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-// lockRow begins a transaction and locks the row in it. If that fails, it ends the transaction.
-func (c *conn) lockRow(ctx context.Context, v values, nowait string) error {
-	for {
+// lockRow begins a transaction and locks the row in it. If that fails, it ends the transaction. The
+// statement is a write, so a former primary refuses it, although the tokens would come from the new one.
+func (c *conn) lockRow(ctx context.Context, v values) error {
+	again := func(err error) bool { return isRetryable(err) || interrupted(err) }
+	return sqlkit.Retry(ctx, again, func() error {
 		if _, err := c.exec(ctx, "START TRANSACTION"); err != nil {
 			return err
 		}
-		var one int
-		err := c.row(ctx, c.text(lockSQL, v)+nowait, &one)
-		if err == nil {
-			return nil
-		}
-		if _, e := c.exec(ctx, "ROLLBACK"); e != nil {
-			return e
-		}
-		switch n := number(err); {
-		case errors.Is(err, sql.ErrNoRows): // it is a new name, or Prune has deleted the row
-			if _, err := c.exec(ctx, c.text(rowSQL, v)); err != nil && !isRetryable(err) {
-				return err
-			}
-		case n == errLockWait, n == errNoWait:
-			return &fencelock.HeldError{}
-		case !isRetryable(err) && !interrupted(err):
+		_, err := c.exec(ctx, c.text(lockRowSQL, v))
+		if err == nil || connectionBroken(err) {
 			return err
 		}
-		if !errors.Is(err, sql.ErrNoRows) && !sleep(ctx, time.Millisecond) {
-			return ctx.Err()
+		if _, rollbackErr := c.exec(ctx, "ROLLBACK"); rollbackErr != nil {
+			return rollbackErr
 		}
-	}
+		return heldIfLocked(err)
+	})
 }
 
-// createTokens commits the tokens over another connection, because the rollback that releases the row would undo them. If
+// createTokens commits the tokens over another connection, because the transaction of the session stays open. If
 // the session ended before that, a later holder may have got lower tokens. So the session must still answer afterwards.
 func (rowMethod) createTokens(ctx context.Context, c *conn, r lease.Request) (g lease.Grant, err error) {
 	err = c.pingDuring(ctx, func() error {
@@ -164,31 +143,37 @@ func (c *conn) pingDuring(ctx context.Context, f func() error) error {
 	return err
 }
 
+// unlock commits, because those who wait for a new row would deadlock if it disappeared.
 func (m rowMethod) unlock(ctx context.Context, c *conn, r lease.Request) error {
-	if _, err := c.exec(ctx, "ROLLBACK"); err != nil {
+	if _, err := c.exec(ctx, commitSQL); err != nil {
 		return err
 	}
 	return c.releaseLock(ctx, m.lockName(r.Key))
 }
 
-// freeRow asks which rows exist, and which of them can be locked now. The second question locks them itself, but only while its
-// statement runs, and others can ask the same at the same time. The first question is asked under REPEATABLE READ, because
-// under SERIALIZABLE it could wait for a lock.
-func freeRow(ctx context.Context, d *sessions, keys []sqlkit.Key) (int, error) {
-	v := values{keys: keys}
-	var exist []string
-	err := sqlkit.Retry(ctx, isRetryable, func() error {
-		tx, err := d.pool.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
-		if err != nil {
-			return failure(ctx, err)
-		}
-		defer func() { _ = tx.Rollback() }()
-		exist, err = column(ctx, tx, d.text(keysSQL, v))
-		return err
-	})
+// free also asks for the GET_LOCK, which a session of another database may have.
+func (rowMethod) free(ctx context.Context, d *sessions, names []string) (int, error) {
+	keys := keysOf(names)
+	held, err := d.heldRows(ctx, d.pool, keys)
 	if err != nil {
 		return -1, err
 	}
-	unlocked, err := d.pool.column(ctx, d.text(unlockedSQL, v))
-	return firstWithout(keys, without(exist, unlocked)), err
+	return d.firstFreeLock(ctx, names, func(i int) bool { return !slices.Contains(held, keys[i]) })
+}
+
+// heldRows returns those of the keys whose rows NewRow or TxLock has locked. It asks which rows exist,
+// and which of them can be locked. The first question is asked under READ UNCOMMITTED, because the first
+// holder of a name has not committed its row. The second one locks the rows itself, but only while its
+// statement runs, and others can ask the same at the same time.
+func (t tables) heldRows(ctx context.Context, p *pool, keys []sqlkit.Key) ([]sqlkit.Key, error) {
+	var exist []sqlkit.Key
+	err := p.transact(ctx, sql.LevelReadUncommitted, func(tx querier) (err error) {
+		exist, err = queryKeys(ctx, tx, t.text(rowsSQL, values{keys: keys}))
+		return err
+	})
+	if err != nil || len(exist) == 0 {
+		return nil, err
+	}
+	unlocked, err := p.keys(ctx, t.text(unlockedRowsSQL, values{keys: exist}))
+	return without(exist, unlocked), err
 }

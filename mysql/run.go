@@ -3,6 +3,7 @@ package mysql
 import (
 	"context"
 	"database/sql"
+	"slices"
 	"time"
 
 	"github.com/fencelock/fencelock/internal/sqlkit"
@@ -11,12 +12,24 @@ import (
 // runner runs statements. The text of a statement contains its values, because go-sql-driver needs two round trips for a
 // statement with arguments: it prepares, executes and closes it. Those that run often are prepared once, see stmts.
 type runner interface {
-	// exec returns the value that the statement has passed to LAST_INSERT_ID(…), or 0 if it has not called that. The number
-	// of affected rows is useless, because it depends on clientFoundRows.
-	exec(ctx context.Context, text string) (result uint64, err error)
+	exec(ctx context.Context, text string) (result, error)
 	// row scans the only row of the result.
 	row(ctx context.Context, text string, dest ...any) error
 }
+
+// result is what a statement that changes rows returns.
+type result struct {
+	// value is what the statement has last passed to LAST_INSERT_ID(…). It is 0 if it has not called
+	// that, or if a trigger has run afterwards.
+	value uint64
+
+	// rows is the number of rows that it has changed or, with clientFoundRows, found.
+	rows int64
+}
+
+// matched reports whether an UPDATE has found its row. It must either change the row, or call
+// LAST_INSERT_ID(…).
+func (r result) matched() bool { return r.rows > 0 || r.value != 0 }
 
 // querier is a *sql.DB, *sql.Conn or *sql.Tx.
 type querier interface {
@@ -25,21 +38,64 @@ type querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-func exec(ctx context.Context, q querier, text string) (uint64, error) {
+func exec(ctx context.Context, q querier, text string) (result, error) {
 	res, err := q.ExecContext(ctx, text)
 	return resultOf(ctx, res, err)
 }
 
-func resultOf(ctx context.Context, res sql.Result, err error) (uint64, error) {
+func resultOf(ctx context.Context, res sql.Result, err error) (result, error) {
 	if err != nil {
-		return 0, failure(ctx, err)
+		return result{}, failure(ctx, err)
 	}
 	id, err := res.LastInsertId()
-	return uint64(id), err
+	if err != nil {
+		return result{}, err
+	}
+	rows, err := res.RowsAffected()
+	return result{uint64(id), rows}, err
 }
 
 func row(ctx context.Context, q querier, text string, dest ...any) error {
 	return failure(ctx, q.QueryRowContext(ctx, text).Scan(dest...))
+}
+
+// queryKeys returns the keys that a query finds.
+func queryKeys(ctx context.Context, q querier, text string) ([]sqlkit.Key, error) {
+	rows, err := q.QueryContext(ctx, text)
+	if err != nil {
+		return nil, failure(ctx, err)
+	}
+	defer rows.Close()
+	var keys []sqlkit.Key
+	for rows.Next() {
+		var column []byte
+		if err = rows.Scan(&column); err != nil {
+			return nil, failure(ctx, err)
+		}
+		var key sqlkit.Key
+		copy(key[:], column)
+		keys = append(keys, key)
+	}
+	return keys, failure(ctx, rows.Err())
+}
+
+// keysOf returns the key of each prefix + name.
+func keysOf(names []string) []sqlkit.Key {
+	keys := make([]sqlkit.Key, len(names))
+	for i, name := range names {
+		keys[i] = sqlkit.KeyOf(name)
+	}
+	return keys
+}
+
+// firstWithout returns the index of the first key that is not in taken, or -1.
+func firstWithout(keys, taken []sqlkit.Key) int {
+	return slices.IndexFunc(keys, func(k sqlkit.Key) bool { return !slices.Contains(taken, k) })
+}
+
+// without returns the elements of all that are not in some.
+func without(all, some []sqlkit.Key) []sqlkit.Key {
+	return slices.DeleteFunc(slices.Clone(all), func(k sqlkit.Key) bool { return slices.Contains(some, k) })
 }
 
 // failure returns the error for the caller, which is that of ctx if ctx has ended. A dialer with the deadline of ctx may
@@ -57,40 +113,11 @@ func failure(ctx context.Context, err error) error {
 	return explain(err)
 }
 
-// pool runs statements on any connection of the caller's pool. See committingPool if a statement changes something.
-type pool struct{ db *sql.DB }
-
-func (p pool) exec(ctx context.Context, text string) (result uint64, err error) {
-	err = sqlkit.Retry(ctx, isRetryable, func() error {
-		result, err = exec(ctx, p.db, text)
-		return err
-	})
-	return result, err
-}
-
-func (p pool) row(ctx context.Context, text string, dest ...any) error {
-	return sqlkit.Retry(ctx, isRetryable, func() error {
-		return row(ctx, p.db, text, dest...)
-	})
-}
-
 // inTx runs statements in the caller's transaction. It repeats nothing, because a deadlock has rolled everything back.
 type inTx struct{ tx *sql.Tx }
 
-func (t inTx) exec(ctx context.Context, text string) (uint64, error) { return exec(ctx, t.tx, text) }
+func (t inTx) exec(ctx context.Context, text string) (result, error) { return exec(ctx, t.tx, text) }
 
 func (t inTx) row(ctx context.Context, text string, dest ...any) error {
 	return row(ctx, t.tx, text, dest...)
-}
-
-// sleep reports whether d passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
-	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 //go:embed schema.sql
@@ -67,7 +67,7 @@ func (t tables) ddl() string {
 // DDL returns the statements that create the tables if they are missing. For the default names, that is mysql/schema.sql. Of
 // the options, only TablePrefix is allowed here.
 func DDL(opts ...fencelock.Option) (string, error) {
-	t, _, err := only("DDL", opts, 0)
+	t, _, err := only("DDL", opts, option.ForTables)
 	if err != nil {
 		return "", err
 	}
@@ -78,12 +78,12 @@ func DDL(opts ...fencelock.Option) (string, error) {
 // tables exist, it needs no right to create any. If you run your own migrations, use mysql/schema.sql or DDL instead. Of
 // the options, only TablePrefix is allowed here.
 func Migrate(ctx context.Context, db *sql.DB, opts ...fencelock.Option) error {
-	t, _, err := only("Migrate", opts, 0)
+	t, _, err := only("Migrate", opts, option.ForTables)
 	if err != nil {
 		return err
 	}
 	if err = checkPool(db); err == nil {
-		err = t.create(ctx, pool{db})
+		err = t.create(ctx, newPool(db))
 	}
 	if err != nil {
 		return fmt.Errorf("fencelock: mysql.Migrate: %w", err)
@@ -91,8 +91,8 @@ func Migrate(ctx context.Context, db *sql.DB, opts ...fencelock.Option) error {
 	return nil
 }
 
-func (t tables) create(ctx context.Context, p pool) error {
-	_, err := p.column(ctx, "SELECT 1 FROM "+t.locks+", "+t.rows+", "+t.fences+" LIMIT 0")
+func (t tables) create(ctx context.Context, p *pool) error {
+	_, err := p.keys(ctx, "SELECT 1 FROM "+t.locks+", "+t.rows+", "+t.fences+" LIMIT 0")
 	if number(err) != errNoTable {
 		return err
 	}
@@ -108,8 +108,8 @@ func (t tables) create(ctx context.Context, p pool) error {
 }
 
 // only reads the options of a function that returns no Locker.
-func only(what string, opts []fencelock.Option, fields option.Field) (tables, option.Set, error) {
-	set, err := sqlkit.Only("mysql", what, opts, fields, prefixKey)
+func only(what string, opts []fencelock.Option, use option.Use) (tables, option.Set, error) {
+	set, err := lease.Options("mysql."+what, use, opts, prefixKey)
 	if err != nil {
 		return tables{}, set, err
 	}

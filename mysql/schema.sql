@@ -10,15 +10,15 @@ CREATE TABLE IF NOT EXISTS `fencelock_locks` (
   lease_token   BIGINT        NOT NULL DEFAULT 0,  -- the first token of the present or last lease
   first_token   BIGINT        NOT NULL DEFAULT 0,  -- the first token of the last lock that was held by a session
   locker        VARCHAR(32)   CHARACTER SET ascii COLLATE ascii_bin NULL,  -- the session that got it, if a session did
-  locker_holder VARBINARY(200) NOT NULL DEFAULT '',  -- describes the process of that session
+  locker_holder VARBINARY(200) NOT NULL DEFAULT x'',  -- describes the process of that session
   owner         VARCHAR(32)   CHARACTER SET ascii COLLATE ascii_bin NULL,  -- the attempt that has the lease
   ttl           BIGINT        NOT NULL DEFAULT 0,  -- of the lease, in microseconds
   expires_at    BIGINT        NOT NULL DEFAULT 0,  -- when the lease ends, or has ended
-  holder        VARBINARY(200) NOT NULL DEFAULT '',  -- describes the process that has the lease
+  holder        VARBINARY(200) NOT NULL DEFAULT x'',  -- describes the process that has the lease
   shared        BIGINT        NOT NULL DEFAULT 0,  -- the token of the last shared locks
-  queue         VARCHAR(2112) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT '',  -- the attempts that wait for a lease, in order
-  released      VARCHAR(1055) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT '',  -- the last attempts that were released
-  cancelled     VARCHAR(1055) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT ''  -- the last attempts that were cancelled
+  queue         VARCHAR(2112) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT x'',  -- the attempts that wait for a lease, in order
+  released      VARCHAR(1055) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT x'',  -- the last attempts that were released
+  cancelled     VARCHAR(1055) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT x''  -- the last attempts that were cancelled
 ) ENGINE = InnoDB;
 
 -- The rows that NewRow and TxLock lock.

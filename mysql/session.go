@@ -11,17 +11,15 @@ import (
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/session"
-	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 // sessions is the lease.Driver of NewAdvisory and NewRow: each lock belongs to a session on the server, and ends with it.
 type sessions struct {
 	*session.Driver
 	tables
-	pool   *committingPool
+	pool   *pool
 	ttl    time.Duration
 	method sessionMethod
-	scan   func(context.Context, *sessions, []sqlkit.Key) (int, error) // returns the index of the first free lock, or -1
 
 	longWaitsFail atomic.Bool // something ends the connections of statements that wait for longer than shortWait
 }
@@ -41,11 +39,15 @@ type sessionMethod interface {
 
 	// unlock releases the lock. A *fencelock.LostError means that the session did not have it any more.
 	unlock(ctx context.Context, c *conn, r lease.Request) error
+
+	// free returns the index of the first prefix + name that is free at the moment, or -1. It uses the
+	// pool.
+	free(ctx context.Context, d *sessions, names []string) (int, error)
 }
 
-func newSessions(s settings, m sessionMethod, scan func(context.Context, *sessions, []sqlkit.Key) (int, error)) *sessions {
-	d := &sessions{tables: s.tables, pool: newCommittingPool(s.pool), ttl: s.TTL, method: m, scan: scan}
-	d.Driver = session.New(s.TTL, func(ctx context.Context) (session.Session, error) {
+func newSessions(s settings, m sessionMethod) *sessions {
+	d := &sessions{tables: s.tables, pool: s.pool, ttl: min(s.TTL, maxTimeout), method: m}
+	d.Driver = session.New(d.ttl, func(ctx context.Context) (session.Session, error) {
 		c, err := d.connect(ctx)
 		if err != nil {
 			return nil, err // and not a nil *conn in an interface
@@ -54,6 +56,10 @@ func newSessions(s settings, m sessionMethod, scan func(context.Context, *sessio
 	})
 	d.HolderOf = func(ctx context.Context, key string) (string, error) { return d.holderOf(ctx, d.pool, key) }
 	return d
+}
+
+func (d *sessions) free(ctx context.Context, names []string) (int, error) {
+	return d.method.free(ctx, d, names)
 }
 
 // fixTTL makes TTL an option for New only, because the sessions tell the server when they are opened.
@@ -80,7 +86,7 @@ func (c *conn) Lock(ctx context.Context, r lease.Request, wait bool) (g lease.Gr
 		}
 		// The request was impossible from the beginning, for example because of its MinToken.
 		if unlockErr := c.method.unlock(ctx, c, r); unlockErr != nil {
-			return fmt.Errorf("%v; the release after this error failed, too: %w", err, unlockErr)
+			return fmt.Errorf("%w; the release after this error failed, too: %w", err, unlockErr)
 		}
 		c.markClean()
 		return err

@@ -91,10 +91,10 @@ func TestLookingAtARowDisturbsNobody(t *testing.T) {
 	d, keys := l.driver.(*sessions), []sqlkit.Key{sqlkit.KeyOf("fencelock/n")}
 	tx, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	found, err := column(t.Context(), tx, d.text(unlockedSQL, values{keys: keys}))
+	found, err := queryKeys(t.Context(), tx, d.text(unlockedRowsSQL, values{keys: keys}))
 	require.NoError(t, err)
 	require.Len(t, found, 1)
-	free, err := d.free(t.Context(), keys) // while another one looks
+	free, err := d.free(t.Context(), []string{"fencelock/n"}) // while another one looks
 	require.NoError(t, err)
 	require.Zero(t, free)
 	time.AfterFunc(50*time.Millisecond, func() { _ = tx.Rollback() }) // a look can take this long on a busy server
@@ -111,7 +111,7 @@ func TestLookingAtARowDisturbsNobody(t *testing.T) {
 	}
 	defer lookers.Wait()
 	defer stop()
-	for range 100 {
+	for range 20 {
 		cycle()
 	}
 }

@@ -89,29 +89,35 @@ func TestPoolLimitMayChange(t *testing.T) {
 
 // If the locks that are held use up the pool, the error says so.
 func TestTooSmallPoolIsNamed(t *testing.T) {
+	t.Parallel()
 	s := database(t)
+	var cases []subtest
 	for method, newLocker := range sessionMethods {
-		db := dial(t, s.DSN())
-		db.SetMaxOpenConns(3)
-		l, other := open(t, newLocker, db), open(t, newLocker, db)
-		locks := []fencelock.Lock{acquire(t, l, "a"), acquire(t, other, "b")}
-		for _, acquire := range []func(context.Context, string, ...fencelock.Option) (fencelock.Lock, error){l.Acquire, other.TryAcquire} {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			_, err := acquire(ctx, "c")
-			cancel()
-			require.ErrorContains(t, err, "SetMaxOpenConns", method)
-			require.NotErrorIs(t, err, fencelock.ErrHeld)
-		}
-		for _, lock := range locks {
-			release(t, lock)
-		}
-		cycle(t, l, "c")
+		cases = append(cases, subtest{method, func(t *testing.T) {
+			db := dial(t, s.DSN())
+			db.SetMaxOpenConns(3)
+			l, other := open(t, newLocker, db), open(t, newLocker, db)
+			locks := []fencelock.Lock{acquire(t, l, t.Name()+"a"), acquire(t, other, t.Name()+"b")}
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			waiter := waitFor(ctx, l, t.Name())
+			_, tryErr := other.TryAcquire(ctx, t.Name())
+			for _, err := range []error{tryErr, (<-waiter).err} {
+				require.ErrorContains(t, err, "SetMaxOpenConns")
+				require.NotErrorIs(t, err, fencelock.ErrHeld)
+			}
+			for _, lock := range locks {
+				release(t, lock)
+			}
+			cycle(t, l, t.Name())
+		}})
 	}
+	together(t, cases...)
 }
 
 // A connection that has ended while it was unused is replaced by another one.
 func TestDeadConnectionsOfThePoolAreReplaced(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	for method, newLocker := range sessionMethods {
 		db := dial(t, s.DSN(), func(c *driver.Config) { c.CheckConnLiveness = false })
 		db.SetConnMaxIdleTime(0)

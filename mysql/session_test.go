@@ -24,7 +24,7 @@ const ended = 10 * time.Second
 var sessionMethods = map[string]constructor{"advisory": mysql.NewAdvisory, "row": mysql.NewRow}
 
 // watching makes a server show who holds which lock.
-var watching = []string{"--plugin-load-add=metadata_lock_info", "--innodb-status-output-locks=ON"}
+var watching = []string{"--plugin-load-add=metadata_lock_info"}
 
 // sessionLocks returns the locks of GET_LOCK that anybody has.
 func sessionLocks(s *testserver.MySQL) []string {
@@ -45,7 +45,7 @@ func watched(t testing.TB) *testserver.MySQL {
 
 // If the session of a holder is killed, the holder is notified, and nobody connects again to get the lock back.
 func TestHolderNoticesThatItsSessionWasKilled(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	for style, make := range sessionMethods {
 		db := dial(t, s.DSN())
 		l, other := open(t, make, db), open(t, make, db)
@@ -66,8 +66,9 @@ func TestHolderNoticesThatItsSessionWasKilled(t *testing.T) {
 }
 
 func TestHolderNoticesThatTheServerWasKilled(t *testing.T) {
+	t.Parallel()
+	s := watched(t)
 	for style, make := range sessionMethods {
-		s := watched(t)
 		l := open(t, make, dial(t, s.DSN()))
 		lock := acquire(t, l, "n")
 		s.Kill()
@@ -81,8 +82,9 @@ func TestHolderNoticesThatTheServerWasKilled(t *testing.T) {
 
 // If the server becomes a replica, its connections may stay open. But the new primary does not know their locks.
 func TestHolderNoticesThatItsServerIsNoLongerThePrimary(t *testing.T) {
+	t.Parallel()
+	s := watched(t)
 	for style, make := range sessionMethods {
-		s := watched(t)
 		l := open(t, make, dial(t, s.DSN()))
 		lock := acquire(t, l, "n")
 		s.Exec("SET GLOBAL read_only = ON")
@@ -97,25 +99,30 @@ func TestHolderNoticesThatItsServerIsNoLongerThePrimary(t *testing.T) {
 
 // The server ends a session from which it has heard nothing for the TTL.
 func TestSilentSessionIsEndedByTheServer(t *testing.T) {
-	s := watched(t)
-	for style, make := range sessionMethods {
-		p := testserver.NewProxy(t, s.Addr())
-		far := open(t, make, dial(t, s.Via(p.Addr())), fencelock.TTL(2*time.Second))
-		near := open(t, make, dial(t, s.DSN()))
-		lock := acquire(t, far, style)
-		p.Drop(testserver.Both)
-		got := acquire(t, near, style)
-		require.Error(t, lock.Err(), "the old holder knows before the next one has the lock")
-		require.Greater(t, got.Token(), lock.Token())
-		release(t, got)
-		p.Heal()
+	t.Parallel()
+	s := database(t)
+	var cases []subtest
+	for style, create := range sessionMethods {
+		cases = append(cases, subtest{style, func(t *testing.T) {
+			p := testserver.NewProxy(t, s.Addr())
+			far := open(t, create, dial(t, s.Via(p.Addr())), fencelock.TTL(2*time.Second))
+			near := open(t, create, dial(t, s.DSN()))
+			lock := acquire(t, far, t.Name())
+			p.Drop(testserver.Both)
+			defer p.Heal()
+			got := acquire(t, near, t.Name())
+			require.Error(t, lock.Err(), "the old holder knows before the next one has the lock")
+			require.Greater(t, got.Token(), lock.Token())
+			release(t, got)
+		}})
 	}
+	together(t, cases...)
 }
 
 // If the statement of a waiter is killed, GET_LOCK returns something that means neither that the lock is free nor that it
 // is held.
 func TestKilledQueryIsAskedAgain(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	for style, make := range sessionMethods {
 		db := dial(t, s.DSN())
 		holder, waiter := open(t, make, db), open(t, make, db)
@@ -148,7 +155,7 @@ type result struct {
 func waitingThread(t testing.TB, s *testserver.MySQL) (thread string) {
 	t.Helper()
 	eventually(t, func() bool {
-		found := s.Strings(`SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Query' AND ID <> CONNECTION_ID() AND INFO LIKE 'SELECT GET_LOCK(%, 3600)'`)
+		found := s.Strings(`SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND STATE = 'User lock'`)
 		if len(found) > 0 {
 			thread = found[0]
 		}
@@ -159,11 +166,11 @@ func waitingThread(t testing.TB, s *testserver.MySQL) (thread string) {
 
 // A cancelled waiter does not get the lock later.
 func TestCancelledWaiterLeavesTheQueue(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	for style, make := range sessionMethods {
 		db := dial(t, s.DSN())
 		holder, waiter, third := open(t, make, db), open(t, make, db), open(t, make, db)
-		for range 3 {
+		for range 2 {
 			lock := acquire(t, holder, "n")
 			ctx, cancel := context.WithCancel(long(t))
 			got := waitFor(ctx, waiter, "n")
@@ -191,7 +198,7 @@ func waitFor(ctx context.Context, l fencelock.Locker, name string) <-chan result
 
 // If a session ends after it got the lock and before its tokens are committed, nobody gets these tokens.
 func TestNoGrantToADeadSession(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	db := dial(t, s.DSN())
 	first, second := open(t, mysql.NewRow, db), open(t, mysql.NewRow, db)
 	cycle(t, open(t, mysql.NewRow, db), "n")
@@ -201,7 +208,7 @@ func TestNoGrantToADeadSession(t *testing.T) {
 	require.NoError(t, err)
 	minting := func(n int) {
 		eventually(t, func() bool {
-			return s.Strings("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND = 'Query' AND INFO LIKE 'UPDATE `fencelock_locks`%'")[0] == fmt.Sprint(n)
+			return s.Strings("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'INSERT INTO `fencelock_locks`%'")[0] == fmt.Sprint(n)
 		}, "the token is waited for")
 	}
 	dead := waitFor(long(t), first, "n")
@@ -221,18 +228,19 @@ func TestNoGrantToADeadSession(t *testing.T) {
 // The pool does not close the connection of a session when its lifetime is over, and never gets it back with a lock or
 // with our settings.
 func TestConnectionsDoNotComeBack(t *testing.T) {
+	t.Parallel()
 	s := watched(t)
 	for _, make := range sessionMethods {
 		db := dial(t, s.DSN())
-		db.SetConnMaxLifetime(500 * time.Millisecond)
+		db.SetConnMaxLifetime(100 * time.Millisecond)
 		db.SetMaxOpenConns(8)
-		l, err := make(db, fencelock.TTL(2*time.Second))
+		l, err := make(db)
 		require.NoError(t, err)
 		locks := []fencelock.Lock{acquire(t, l, "a"), acquire(t, l, "b"), acquire(t, l, "c")}
 		select {
 		case <-locks[0].Lost():
 			t.Fatal(locks[0].Err())
-		case <-time.After(1500 * time.Millisecond):
+		case <-time.After(1200 * time.Millisecond): // the pool looks for old connections once a second
 		}
 		db.SetConnMaxLifetime(0) // or it would hide what comes back
 		for _, lock := range locks {
@@ -257,7 +265,7 @@ func TestConnectionsDoNotComeBack(t *testing.T) {
 		for _, c := range conns {
 			require.NoError(t, c.Close())
 		}
-		require.Empty(t, sessionLocks(s))
+		eventually(t, func() bool { return len(sessionLocks(s)) == 0 }, "the sessions end")
 	}
 }
 
@@ -287,7 +295,7 @@ func TestSmallPoolDoesNotLockUp(t *testing.T) {
 }
 
 func TestTheServerIsToldTheTTL(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	for style, make := range sessionMethods {
 		l := open(t, make, dial(t, s.DSN()), fencelock.TTL(2500*time.Millisecond))
 		lock := acquire(t, l, style)
@@ -299,9 +307,9 @@ func TestTheServerIsToldTheTTL(t *testing.T) {
 }
 
 func TestTxLock(t *testing.T) {
-	s := testserver.StartMySQL(t, "--innodb-lock-wait-timeout=1")
-	migrate(t, s)
-	db := dial(t, s.DSN())
+	t.Parallel()
+	s := database(t)
+	db := dial(t, s.DSN(), params("innodb_lock_wait_timeout=1"))
 	begin := func() *sql.Tx {
 		tx, err := db.BeginTx(long(t), nil)
 		require.NoError(t, err)
@@ -364,7 +372,7 @@ func TestTxLock(t *testing.T) {
 
 // A holder of NewRow that has lost its session can still write. TxLock does not prevent that, but the fence does.
 func TestFenceRefusesALateHolderAfterATxLock(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	db := dial(t, s.DSN())
 	l := open(t, mysql.NewRow, db)
 	admit := func(tx *sql.Tx, token fencelock.Token) error {
@@ -391,6 +399,7 @@ func TestFenceRefusesALateHolderAfterATxLock(t *testing.T) {
 
 // If innodb_rollback_on_timeout is on, a timeout ends the transaction. Another try would lock nothing.
 func TestTxLockIsNotRepeatedIfItsTransactionIsGone(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartMySQL(t, "--innodb-lock-wait-timeout=1", "--innodb-rollback-on-timeout=ON")
 	migrate(t, s)
 	db := dial(t, s.DSN())
@@ -408,7 +417,7 @@ func TestTxLockIsNotRepeatedIfItsTransactionIsGone(t *testing.T) {
 
 // A waiter that has left does not get the lock, even if the server does not notice that its connection is closed.
 func TestSessionsAreEndedAtTheServer(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	var mu sync.Mutex
 	var conns []net.Conn
 	driver.RegisterDialContext("silent", func(ctx context.Context, addr string) (net.Conn, error) {

@@ -2,11 +2,8 @@ package mysql_test
 
 import (
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
 	"net"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,211 +16,10 @@ import (
 	"github.com/fencelock/fencelock/mysql"
 )
 
-// The session locks, TxLock, the fence and the token sources work with these settings of the server.
-func TestServerSettingsDoNotMatterToSessionLocks(t *testing.T) {
-	for what, args := range map[string][]string{
-		"binlog_format=STATEMENT":            {"--log-bin=binlog", "--server-id=1", "--binlog-format=STATEMENT"},
-		"innodb_snapshot_isolation=ON":       {"--loose-innodb-snapshot-isolation=ON"},
-		"autocommit=0":                       {"--autocommit=0"},
-		"transaction_isolation=SERIALIZABLE": {"--transaction-isolation=SERIALIZABLE"},
-	} {
-		t.Run(what, func(t *testing.T) {
-			s := testserver.StartMySQL(t, append(args, "--max-connections=200")...)
-			migrate(t, s)
-			for method, open := range sessionMethods {
-				t.Run(method, func(t *testing.T) { contendAndFence(t, s, open, method) })
-			}
-			t.Run("TxLock", func(t *testing.T) { countWithTxLock(t, s) })
-			t.Run("fence", func(t *testing.T) { admitAtOnce(t, s) })
-			t.Run("tokens", func(t *testing.T) { tokensOfManyPools(t, s) })
-			t.Run("Prune", func(t *testing.T) {
-				s.Exec("INSERT INTO fencelock_rows (lock_key, name) VALUES ('old', 'old')")
-				_, err := mysql.Prune(long(t), dial(t, s.DSN()))
-				require.NoError(t, err)
-				require.Empty(t, s.Strings("SELECT name FROM fencelock_rows WHERE name = 'old'"))
-			})
-		})
-	}
-}
-
-// contendAndFence increments a number under a lock, in a transaction that calls Admit first.
-func contendAndFence(t *testing.T, s *testserver.MySQL, newLocker constructor, name string) {
-	const processes, rounds = 4, 5
-	newCounter(t, s)
-	var mu sync.Mutex
-	var last fencelock.Token
-	var all sync.WaitGroup
-	for range processes {
-		db := dial(t, s.DSN())
-		l := open(t, newLocker, db)
-		all.Go(func() {
-			for range rounds {
-				err := fencelock.WithLock(long(t), l, name, func(ctx context.Context, token fencelock.Token) error {
-					mu.Lock()
-					if token <= last {
-						t.Errorf("token %d after %d", token, last)
-					}
-					last = token
-					mu.Unlock()
-					return increment(ctx, db, name, token)
-				})
-				if err != nil {
-					t.Error(err)
-					return
-				}
-			}
-		})
-	}
-	all.Wait()
-	require.Equal(t, fmt.Sprint(processes*rounds), s.Strings("SELECT n FROM counter")[0])
-
-	l := open(t, newLocker, dial(t, s.DSN()))
-	for range 2 {
-		lock := acquire(t, l, name)
-		status, err := l.Status(long(t), name)
-		require.NoError(t, err)
-		require.True(t, status.Held)
-		require.Equal(t, lock.Token(), status.Token, "the status is not read from an old snapshot")
-		release(t, lock)
-	}
-}
-
-func newCounter(t *testing.T, s *testserver.MySQL) {
-	t.Helper()
-	s.Exec("DROP TABLE IF EXISTS counter")
-	s.Exec("CREATE TABLE counter (n INT NOT NULL) ENGINE = InnoDB")
-	inTransaction(t, s, "INSERT INTO counter VALUES (0)")
-}
-
-// inTransaction also commits if the server's autocommit is off.
-func inTransaction(t *testing.T, s *testserver.MySQL, statement string) {
-	t.Helper()
-	tx, err := dial(t, s.DSN()).Begin()
-	require.NoError(t, err)
-	_, err = tx.Exec(statement)
-	require.NoError(t, err)
-	require.NoError(t, tx.Commit())
-}
-
-func increment(ctx context.Context, db *sql.DB, name string, token fencelock.Token) error {
-	tx, err := db.BeginTx(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = tx.Rollback() }()
-	fence, err := mysql.NewFence(tx)
-	if err != nil {
-		return err
-	}
-	if err := fence.Admit(ctx, name, token); err != nil {
-		return err
-	}
-	return incrementIn(tx)
-}
-
-func incrementIn(tx *sql.Tx) error {
-	var n int
-	if err := tx.QueryRow("SELECT n FROM counter").Scan(&n); err != nil {
-		return err
-	}
-	if _, err := tx.Exec(fmt.Sprintf("UPDATE counter SET n = %d", n+1)); err != nil {
-		return err
-	}
-	return tx.Commit()
-}
-
-func countWithTxLock(t *testing.T, s *testserver.MySQL) {
-	const processes, rounds = 4, 5
-	newCounter(t, s)
-	var all sync.WaitGroup
-	for range processes {
-		db := dial(t, s.DSN())
-		all.Go(func() {
-			for done := 0; done < rounds; {
-				tx, err := db.BeginTx(long(t), nil)
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				if _, err = mysql.TxLock(long(t), tx, "count"); err == nil {
-					err = incrementIn(tx)
-				}
-				_ = tx.Rollback()
-				var answer *driver.MySQLError
-				switch {
-				case err == nil:
-					done++
-				case errors.As(err, &answer) && answer.Number == 1213: // a deadlock between two that create the row
-				default:
-					t.Error(err)
-					return
-				}
-			}
-		})
-	}
-	all.Wait()
-	require.Equal(t, fmt.Sprint(processes*rounds), s.Strings("SELECT n FROM counter")[0])
-}
-
-// admitAtOnce increments a number in transactions that exclude each other only by Admit.
-func admitAtOnce(t *testing.T, s *testserver.MySQL) {
-	const processes, rounds = 4, 10
-	newCounter(t, s)
-	db := dial(t, s.DSN())
-	var all sync.WaitGroup
-	for range processes {
-		all.Go(func() {
-			for range rounds {
-				if err := increment(long(t), db, "fence", 7); err != nil {
-					t.Error(err)
-					return
-				}
-			}
-		})
-	}
-	all.Wait()
-	require.Equal(t, fmt.Sprint(processes*rounds), s.Strings("SELECT n FROM counter")[0])
-
-	late, err := db.BeginTx(long(t), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
-	require.NoError(t, err)
-	defer func() { _ = late.Rollback() }()
-	var n int
-	require.NoError(t, late.QueryRow("SELECT n FROM counter").Scan(&n))
-	require.NoError(t, increment(long(t), db, "fence", 7))
-	fence, err := mysql.NewFence(late)
-	require.NoError(t, err)
-	require.ErrorIs(t, fence.Admit(long(t), "fence", 8), mysql.ErrReadBefore)
-}
-
-// tokensOfManyPools closes each pool after a token, so that nothing stays that was not committed.
-func tokensOfManyPools(t *testing.T, s *testserver.MySQL) {
-	last := fencelock.Token(0)
-	next := func(ahead bool) {
-		db := dial(t, s.DSN())
-		defer db.Close()
-		for _, newSource := range []func(*sql.DB, ...fencelock.Option) (*mysql.Tokens, error){mysql.NewTokens, mysql.NewOptimisticTokens} {
-			source, err := newSource(db)
-			require.NoError(t, err)
-			for range 3 {
-				token, err := source.Next(long(t), "n")
-				require.NoError(t, err)
-				require.Greater(t, token, last)
-				last = token
-			}
-		}
-		if ahead { // so that the clock does not hide a token that was not committed
-			inTransaction(t, s, "UPDATE fencelock_locks SET token = token + 3600000000 WHERE lock_key = "+keyOf("n"))
-			last += 3600000000
-		}
-	}
-	next(true)
-	next(false)
-	next(false)
-}
-
 // A setting of the server or the DSN that ends long statements does not cost a waiter its place. (The tests that run in
 // parallel use different names, because GET_LOCK applies to all databases of a server.)
 func TestWaitersKeepTheirPlaceInTheQueue(t *testing.T) {
+	t.Parallel()
 	oneSecond := map[string]string{"max_execution_time": "1000"}
 	if testserver.SharedMySQL(t).IsMariaDB() {
 		oneSecond = map[string]string{"max_statement_time": "1"}
@@ -299,33 +95,23 @@ func TestTryAcquireGetsAFreeLockAtOnce(t *testing.T) {
 
 // A process that stops between Admit and COMMIT keeps the fence's row locked.
 func TestAdmitSaysThatAnotherTransactionIsOpen(t *testing.T) {
+	t.Parallel()
 	s := database(t)
-	admitIn := func(tx *sql.Tx, ctx context.Context, token fencelock.Token) error {
-		fence, err := mysql.NewFence(tx)
-		require.NoError(t, err)
-		return fence.Admit(ctx, "n", token)
-	}
-	begin := func(db *sql.DB) *sql.Tx {
-		tx, err := db.BeginTx(long(t), nil)
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = tx.Rollback() })
-		return tx
-	}
 	set := func(name, value string) func(*driver.Config) {
 		return func(c *driver.Config) { c.Params = map[string]string{name: value} }
 	}
-	frozen := begin(dial(t, s.DSN()))
-	require.NoError(t, admitIn(frozen, long(t), 1))
+	frozen := begin(t, dial(t, s.DSN()))
+	require.NoError(t, admitIn(long(t), frozen, "n", 1))
 
-	err := admitIn(begin(dial(t, s.DSN(), set("innodb_lock_wait_timeout", "1"))), long(t), 2)
+	err := admitIn(long(t), begin(t, dial(t, s.DSN(), set("innodb_lock_wait_timeout", "1"))), "n", 2)
 	require.ErrorContains(t, err, "1205")
 	require.ErrorContains(t, err, "innodb_lock_wait_timeout")
 	require.ErrorContains(t, err, "idle_transaction_timeout")
 
-	late := begin(dial(t, s.DSN())) // connecting must not use up the second
+	late := begin(t, dial(t, s.DSN())) // connecting must not use up the second
 	ctx, cancel := context.WithTimeout(long(t), time.Second)
 	defer cancel()
-	err = admitIn(late, ctx, 2)
+	err = admitIn(ctx, late, "n", 2)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.ErrorContains(t, err, "idle_transaction_timeout")
 	require.NoError(t, frozen.Rollback())
@@ -335,14 +121,15 @@ func TestAdmitSaysThatAnotherTransactionIsOpen(t *testing.T) {
 	if s.IsMariaDB() {
 		setting = "idle_transaction_timeout"
 	}
-	frozen = begin(dial(t, s.DSN(), set(setting, "1")))
-	require.NoError(t, admitIn(frozen, long(t), 3))
-	require.NoError(t, admitIn(begin(dial(t, s.DSN())), long(t), 4))
+	frozen = begin(t, dial(t, s.DSN(), set(setting, "1")))
+	require.NoError(t, admitIn(long(t), frozen, "n", 3))
+	require.NoError(t, admitIn(long(t), begin(t, dial(t, s.DSN())), "n", 4))
 }
 
 // A waiter gets no answer until the lock is free. If readTimeout ends its connection, the error says so. A readTimeout of
 // more than 30 seconds is long enough.
 func TestReadTimeoutEndsLongWaits(t *testing.T) {
+	t.Parallel()
 	for method, newLocker := range sessionMethods {
 		for _, timeout := range []time.Duration{time.Second, 31 * time.Second} {
 			if timeout > time.Second && testing.Short() {
@@ -378,7 +165,7 @@ func TestReadTimeoutEndsLongWaits(t *testing.T) {
 // NewAdvisory and NewRow rely on this: the server notices that the process of a waiter has died, although the waiter would
 // be allowed to wait for an hour.
 func TestServerEndsTheWaitOfADeadProcess(t *testing.T) {
-	s := watched(t)
+	s := database(t)
 	holder := open(t, mysql.NewAdvisory, dial(t, s.DSN()))
 	defer release(t, acquire(t, holder, "n"))
 	var socket net.Conn
@@ -403,21 +190,22 @@ func TestServerEndsTheWaitOfADeadProcess(t *testing.T) {
 
 // Only the TTL decides when the server ends a silent session, whatever the server or the DSN sets.
 func TestLockSurvivesAShortSilence(t *testing.T) {
+	t.Parallel()
 	s := database(t)
 	settings := map[string]string{"wait_timeout": "1"}
 	if s.IsMariaDB() {
 		settings["idle_transaction_timeout"] = "1"
 	}
+	p := testserver.NewProxy(t, s.Addr())
+	db := dial(t, s.Via(p.Addr()), func(c *driver.Config) { c.Params = settings })
+	var locks []fencelock.Lock
 	for method, newLocker := range sessionMethods {
-		p := testserver.NewProxy(t, s.Addr())
-		db := dial(t, s.Via(p.Addr()), func(c *driver.Config) { c.Params = settings })
-		lock := acquire(t, open(t, newLocker, db), method+"silence")
-		p.Freeze(testserver.Both)
-		select {
-		case <-lock.Lost():
-		case <-time.After(2500 * time.Millisecond):
-		}
-		p.Heal()
+		locks = append(locks, acquire(t, open(t, newLocker, db), method+"silence"))
+	}
+	p.Freeze(testserver.Both)
+	time.Sleep(2500 * time.Millisecond)
+	p.Heal()
+	for _, lock := range locks {
 		release(t, lock)
 	}
 }

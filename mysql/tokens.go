@@ -16,12 +16,12 @@ import (
 // counters. Tokens is safe for concurrent use.
 type Tokens struct {
 	tables tables
-	pool   *committingPool
+	pool   *pool
 	prefix string
 	next   func(*Tokens, context.Context, values) (fencelock.Token, error)
 }
 
-// NewTokens returns a source whose Next is one UPDATE. Concurrent calls for the same name wait for each other at the row.
+// NewTokens returns a source whose Next is one statement. Concurrent calls for the same name wait for each other at the row.
 // Only the options fencelock.Prefix and TablePrefix are allowed.
 func NewTokens(db *sql.DB, opts ...fencelock.Option) (*Tokens, error) {
 	return newTokens("NewTokens", db, opts, (*Tokens).nextByUpdate)
@@ -37,14 +37,14 @@ func NewOptimisticTokens(db *sql.DB, opts ...fencelock.Option) (*Tokens, error) 
 func newTokens(
 	what string, db *sql.DB, opts []fencelock.Option, next func(*Tokens, context.Context, values) (fencelock.Token, error),
 ) (*Tokens, error) {
-	t, set, err := only(what, opts, option.Prefix)
+	t, set, err := only(what, opts, option.ForNames)
 	if err != nil {
 		return nil, err
 	}
 	if err := checkPool(db); err != nil {
 		return nil, fmt.Errorf("fencelock: mysql.%s: %w", what, err)
 	}
-	return &Tokens{t, newCommittingPool(pool{db}), set.Prefix, next}, nil
+	return &Tokens{t, newPool(db), set.Prefix, next}, nil
 }
 
 // Next returns a token that is greater than every token that a source or a Locker with the same prefixes has returned for
@@ -85,9 +85,10 @@ func (c counter) Read(ctx context.Context) (counter, now int64, err error) {
 // Set implements sqlkit.Counter.
 func (c counter) Set(ctx context.Context, old, new int64) (bool, error) {
 	c.v.min, c.v.token = fencelock.Token(old), fencelock.Token(new)
-	result, err := c.pool.exec(ctx, c.tables.text(setSQL, c.v))
-	if err == nil && result == 0 && old == 0 {
-		result, err = c.pool.exec(ctx, c.tables.text(setNewSQL, c.v))
+	if old == 0 {
+		res, err := c.pool.exec(ctx, c.tables.text(swapZeroSQL, c.v))
+		return res.value != 0, err
 	}
-	return result != 0, err
+	res, err := c.pool.exec(ctx, c.tables.text(swapSQL, c.v))
+	return res.matched(), err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
@@ -17,6 +18,7 @@ import (
 )
 
 func TestTokenSources(t *testing.T) {
+	t.Parallel()
 	s := database(t)
 	for _, found := range []bool{false, true} { // what the server counts as affected rows must not matter
 		db := dial(t, s.DSN(), func(c *driver.Config) { c.ClientFoundRows, c.InterpolateParams = found, found })
@@ -79,15 +81,19 @@ func TestTokensSurviveTheLossOfTheCounter(t *testing.T) {
 
 // A token is on disk before a caller gets it. A server that was killed does not create it again.
 func TestTokensSurviveAKilledServer(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartMySQL(t, "--innodb-flush-log-at-trx-commit=1")
 	migrate(t, s)
 	for round := range 3 {
+		if round > 0 && testing.Short() {
+			break
+		}
 		var mu sync.Mutex
 		last, minted := make(map[string]fencelock.Token), 0
 		var all sync.WaitGroup
 		for style, make := range styles {
 			for i := range 4 {
-				l, name := open(t, make, dial(t, s.DSN())), fmt.Sprint(style, i)
+				l, name := open(t, make, dial(t, s.DSN()), fencelock.TTL(2*time.Second)), fmt.Sprint(style, i)
 				all.Go(func() {
 					for {
 						lock, err := l.TryAcquire(long(t), name)
@@ -175,4 +181,25 @@ func TestPruneForgetsOldNamesOnly(t *testing.T) {
 	n, err = mysql.Prune(long(t), db)
 	require.NoError(t, err)
 	require.Zero(t, n)
+}
+
+// Prune goes on where its last batch has ended.
+func TestPruneReadsEachRowOnce(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	const rows = 8000 // half of them are old
+	s.Exec("CREATE TABLE digits (d INT) ENGINE = InnoDB")
+	s.Exec("INSERT INTO digits VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)")
+	s.Exec("INSERT INTO fencelock_locks (lock_key, name, token) SELECT UNHEX(SHA2(n, 256)), 'n', IF(n % 2, 1, "+now+")"+
+		" FROM (SELECT a.d + 10 * b.d + 100 * c.d + 1000 * e.d AS n FROM digits a, digits b, digits c, digits e) AS numbers WHERE n < ?", rows)
+	db := dial(t, s.DSN())
+	db.SetMaxOpenConns(1)
+	db.SetConnMaxIdleTime(0)
+	n, err := mysql.Prune(long(t), db)
+	require.NoError(t, err)
+	require.EqualValues(t, rows/2, n)
+	var read, more int
+	require.NoError(t, db.QueryRow("SHOW SESSION STATUS LIKE 'Handler_read_next'").Scan(new(string), &read))
+	require.NoError(t, db.QueryRow("SHOW SESSION STATUS LIKE 'Handler_read_rnd_next'").Scan(new(string), &more))
+	require.Less(t, read+more, 2*rows)
 }

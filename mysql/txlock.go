@@ -5,8 +5,10 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/sqlkit"
@@ -31,9 +33,14 @@ type TxToken int64
 //
 // TxLock should be the first statement of the transaction. Under REPEATABLE READ, which is the default, all reads of a
 // transaction show the data as it was at the first read. If that was before TxLock, the data may be out of date.
+// TxLock itself is no such read, so you can lock several names before you read. [Fence.Admit] is one.
+//
+// DDL, such as CREATE TABLE or TRUNCATE, commits the transaction without an error, and so do LOCK
+// TABLES and START TRANSACTION. That releases the lock, and what you write afterwards is not protected.
 //
 // If two transactions lock several names in different orders, one of them gets a deadlock (error 1213). The server has then
-// rolled tx back: run it again. Do not call TxLock after a savepoint to which you may roll back.
+// rolled tx back: run it again. The same can happen to those who wait for a name that was never used
+// before, if its first holder rolls back. Do not call TxLock after a savepoint to which you may roll back.
 //
 // Do not use a name for both TxLock and a lease, a lock of NewAdvisory or a token source. They share a counter, which tx keeps
 // locked until it ends. A lease cannot be renewed in the meantime, and may expire.
@@ -42,7 +49,7 @@ type TxToken int64
 //
 // Only the options fencelock.Prefix and TablePrefix are allowed.
 func TxLock(ctx context.Context, tx *sql.Tx, name string, opts ...fencelock.Option) (TxToken, error) {
-	t, set, err := only("TxLock", opts, option.Prefix)
+	t, set, err := only("TxLock", opts, option.ForNames)
 	if err == nil && tx == nil {
 		err = fmt.Errorf("fencelock: mysql.TxLock: %w", errNilTx)
 	}
@@ -60,9 +67,13 @@ func TxLock(ctx context.Context, tx *sql.Tx, name string, opts ...fencelock.Opti
 	return token, nil
 }
 
+// lockWaitPause is the pause before we wait for a row again. MariaDB does not wait at all if
+// innodb_lock_wait_timeout is 0.
+const lockWaitPause = 10 * time.Millisecond
+
 func (t tables) txLock(ctx context.Context, tx inTx, v values) (TxToken, error) {
 	for {
-		_, err := tx.exec(ctx, t.text(rowSQL, v))
+		_, err := tx.exec(ctx, t.text(lockRowSQL, v))
 		if err == nil {
 			break
 		}
@@ -74,6 +85,9 @@ func (t tables) txLock(ctx context.Context, tx inTx, v values) (TxToken, error) 
 		var gone bool
 		if e := tx.row(ctx, "SELECT @@innodb_rollback_on_timeout", &gone); e != nil || gone {
 			return 0, errors.Join(err, e)
+		}
+		if err = backoff.Sleep(ctx, lockWaitPause); err != nil {
+			return 0, err
 		}
 	}
 	g, err := t.issueTokens(ctx, tx, v)

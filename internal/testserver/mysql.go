@@ -136,7 +136,7 @@ func newMySQL(program, dir string, args []string) (*MySQL, error) {
 			Args: slices.Concat([]string{
 				"--no-defaults", "--datadir=" + data, "--pid-file=" + pidFile, "--socket=" + filepath.Join(dir, "socket"),
 				"--tmpdir=" + dir, // a server that starts deletes the temporary tables there, even those of other servers
-				"--bind-address=127.0.0.1", "--port=" + strconv.Itoa(port), "--skip-name-resolve", "--max-connections=300",
+				"--bind-address=127.0.0.1", "--port=" + strconv.Itoa(port), "--skip-name-resolve", "--max-connections=1000",
 				mysqlLog, "--innodb-buffer-pool-size=32M", "--innodb-flush-log-at-trx-commit=2", "--innodb-use-native-aio=0",
 			}, more, args),
 		}, nil

@@ -28,7 +28,7 @@ func TestSharedMySQLIsOneServerWithManyDatabases(t *testing.T) {
 }
 
 func TestSharedMySQLFromTheEnvironment(t *testing.T) {
-	own := StartMySQL(t)
+	own := SharedMySQL(t)
 	t.Setenv(MySQLEnv, own.admin.FormatDSN())
 	require.Equal(t, own.Addr(), SharedMySQL(t).Addr())
 	require.NotEqual(t, []string{"fencelock"}, SharedMySQL(t).NewDatabase(t).Strings("SELECT database()"))
@@ -37,6 +37,7 @@ func TestSharedMySQLFromTheEnvironment(t *testing.T) {
 }
 
 func TestMySQLClientsAreOrdinaryUsers(t *testing.T) {
+	t.Parallel()
 	s := StartMySQL(t, "--read-only")
 	db := openMySQL(t, s.NewDatabase(t).DSN())
 	_, err := db.ExecContext(t.Context(), "CREATE TABLE t (i int)")
@@ -56,8 +57,9 @@ func TestMySQLHelpersReadAndWriteText(t *testing.T) {
 }
 
 func TestKilledMySQLKeepsWhatWasCommitted(t *testing.T) {
+	t.Parallel()
 	s := StartMySQL(t, "--innodb-flush-log-at-trx-commit=1")
-	require.Equal(t, []string{"1|300"}, s.Strings("SELECT @@innodb_flush_log_at_trx_commit, @@max_connections"))
+	require.Equal(t, []string{"1|1000"}, s.Strings("SELECT @@innodb_flush_log_at_trx_commit, @@max_connections"))
 	s.Exec("CREATE TABLE t (i int)")
 	s.Exec("INSERT INTO t VALUES (1)")
 	tx, err := openMySQL(t, s.DSN()).BeginTx(t.Context(), nil)
@@ -75,6 +77,7 @@ func TestKilledMySQLKeepsWhatWasCommitted(t *testing.T) {
 }
 
 func TestPausedMySQLAnswersNobodyUntilResume(t *testing.T) {
+	t.Parallel()
 	s := StartMySQL(t)
 	c, err := openMySQL(t, s.DSN()).Conn(t.Context())
 	require.NoError(t, err)

@@ -1,0 +1,124 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+)
+
+// borrowed is a connection of the caller's pool on which we have changed session variables. It goes
+// back to the pool with their old values, or not at all.
+type borrowed struct {
+	*sql.Conn
+	settings []setting
+}
+
+// setting is a value for a session variable.
+type setting struct {
+	name    string
+	value   int64
+	mariaDB bool // MySQL does not have the variable
+}
+
+// maxTimeout is the greatest wait_timeout of MySQL and MariaDB. They cut a greater value down to it.
+const maxTimeout = 365 * 24 * time.Hour
+
+// idleSettings make the server end a session that is silent for d, or does not read its result.
+// MariaDB's own timeouts for transactions would override wait_timeout.
+func idleSettings(d time.Duration) []setting {
+	seconds := int64(math.Ceil(d.Seconds()))
+	return []setting{
+		{name: "wait_timeout", value: seconds},
+		{name: "net_read_timeout", value: seconds},
+		{name: "net_write_timeout", value: seconds},
+		{name: "idle_transaction_timeout", mariaDB: true},
+		{name: "idle_readonly_transaction_timeout", mariaDB: true},
+		{name: "idle_write_transaction_timeout", mariaDB: true},
+	}
+}
+
+// setSQL returns one SET with the assignments for each setting. The first setting must be one that
+// both servers have.
+func setSQL(settings []setting, assign func(setting) string) string {
+	var text strings.Builder
+	for i, s := range settings {
+		switch {
+		case i == 0:
+			text.WriteString("SET " + assign(s))
+		case s.mariaDB:
+			text.WriteString(" /*M!100300 , " + assign(s) + " */")
+		default:
+			text.WriteString(", " + assign(s))
+		}
+	}
+	return text.String()
+}
+
+// borrow takes a connection out of the pool and applies the settings. The server keeps the old
+// values in user variables, which saves a round trip.
+func borrow(ctx context.Context, db *sql.DB, settings []setting) (borrowed, error) {
+	c, err := db.Conn(ctx)
+	if err != nil {
+		return borrowed{}, failure(ctx, err)
+	}
+	if len(settings) > 0 {
+		_, err = exec(ctx, c, setSQL(settings, func(s setting) string {
+			return fmt.Sprintf("@fencelock_%[1]s = @@session.%[1]s, @@session.%[1]s = %d", s.name, s.value)
+		}))
+	}
+	if err != nil {
+		discard(c)
+		return borrowed{}, err
+	}
+	return borrowed{c, settings}, nil
+}
+
+// giveBack ends the use of the connection, whose outcome was cause. No transaction may be open. It
+// closes a connection that has answered "read-only".
+func (c borrowed) giveBack(ctx context.Context, cause error) {
+	reusable := !isReadOnly(cause)
+	if reusable && len(c.settings) > 0 {
+		_, err := exec(ctx, c, setSQL(c.settings, func(s setting) string {
+			return fmt.Sprintf("@@session.%[1]s = @fencelock_%[1]s", s.name)
+		}))
+		reusable = err == nil
+	}
+	if reusable {
+		_ = c.Close()
+	} else {
+		discard(c.Conn)
+	}
+}
+
+// transact calls f in a transaction. It sends the statements itself, because those of sql.Tx that end
+// a transaction do not obey ctx.
+func (c borrowed) transact(ctx context.Context, level sql.IsolationLevel, f func(q querier) error) error {
+	_, err := exec(ctx, c, "SET TRANSACTION ISOLATION LEVEL "+level.String())
+	if err == nil {
+		_, err = exec(ctx, c, "START TRANSACTION")
+	}
+	if err == nil {
+		err = f(c)
+	}
+	if err == nil {
+		_, err = exec(ctx, c, commitSQL)
+	}
+	if err != nil {
+		discard(c.Conn) // the server rolls back
+	}
+	return err
+}
+
+// commitSQL means the same under every completion_type.
+const commitSQL = "COMMIT AND NO CHAIN NO RELEASE"
+
+// discard closes a connection instead of giving it back to the pool, where it would keep our settings
+// and perhaps a lock.
+func discard(c *sql.Conn) {
+	_ = c.Raw(func(any) error { return driver.ErrBadConn })
+	_ = c.Close()
+}

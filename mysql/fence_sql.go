@@ -1,0 +1,23 @@
+package mysql
+
+// The statements of Fence. See statement for the placeholders and the conventions.
+
+const (
+	// enterSQL locks the row of the fence without changing it. If there is none, it creates one
+	// that has admitted $token, and its result is $token.
+	enterSQL statement = `INSERT INTO $fences (lock_key, name, claimed, admissions)
+VALUES ($key, $name, LAST_INSERT_ID($token), 1)
+ON DUPLICATE KEY UPDATE admissions = admissions + LAST_INSERT_ID(0)`
+
+	// snapshotSQL reads the row from the snapshot of the transaction, which may be older than what
+	// enterSQL has locked.
+	snapshotSQL statement = `SELECT admissions, claimed, written FROM $fences WHERE lock_key = $key LIMIT 1`
+
+	// admitSQL admits $token if the row still is what the snapshot has shown: an UPDATE reads the
+	// newest version. It checks the token again, because an operator may have changed the row
+	// without counting an admission.
+	admitSQL statement = `UPDATE $fences
+SET claimed = $token, written = IF($strict, $token, written), admissions = admissions + 1
+WHERE lock_key = $key AND admissions = $admissions AND claimed <= $token
+ AND IF($strict, written < $token, TRUE)`
+)

@@ -1,0 +1,89 @@
+package mysql
+
+// The statements of NewLease. See statement for the placeholders and the conventions.
+
+const (
+	// mayTake is whether the attempt may have the lock. For a moment after the end of a lease, only
+	// the first in the queue may.
+	mayTake = `(owner IS NULL OR expires_at <= ` + clock + `)
+  AND (LENGTH(queue) = 0 OR LEFT(queue, 32) = $queueid
+   OR ` + clock + ` NOT BETWEEN expires_at AND expires_at + $reserve)
+  AND FIND_IN_SET($attempt, released) + FIND_IN_SET($attempt, cancelled) = 0 AND $mayissue`
+
+	// taking is mayTake for the assignments of takeSQL after the first. These may see the columns
+	// that were assigned before them, and then mayTake does not hold any more. But then they also
+	// see the new lease_token, which cannot be an old one, because it is above the counter. That is
+	// why lease_token is assigned first and the counter last.
+	taking = `(lease_token = ` + firstToken + ` OR ` + mayTake + `)`
+
+	// takeSQL gives the lock to the attempt if it may have it, and returns its block of tokens. It
+	// removes the attempt from the queue, with those before it: they did not come in time, and have
+	// probably died.
+	takeSQL statement = `INSERT INTO $locks
+ (lock_key, name, holder, ttl, expires_at, owner, lease_token, token)
+VALUES ($key, $name, $holder, $ttl, ` + clock + ` + IF($maystart, $ttl, 0),
+ IF($maystart, $attempt, NULL), IF($maystart, ` + startToken + `, 0), ` + startCounter + `)
+ON DUPLICATE KEY UPDATE
+ lease_token = IF(` + mayTake + `, ` + firstToken + `, lease_token),
+ holder = IF(` + taking + `, $holder, holder),
+ ttl = IF(` + taking + `, $ttl, ttl),
+ expires_at = IF(` + taking + `, ` + clock + ` + $ttl, expires_at),
+ owner = IF(` + taking + `, $attempt, owner),
+ queue = IF(` + taking + `,
+  COALESCE(SUBSTRING(queue, GREATEST(LOCATE($queueid, queue), 1) + 33), ` + empty + `), queue),
+ token = IF(` + taking + `, ` + advanceCounter + `, ` + keepCounter + `)`
+
+	// enqueueSQL adds the attempt to the end of the queue, which has room for 64.
+	enqueueSQL statement = `UPDATE $locks SET queue = CONCAT(queue, $queueid, ',')
+WHERE lock_key = $key AND LENGTH(queue) < 64 * 33 AND LOCATE($queueid, queue) = 0
+ AND FIND_IN_SET($attempt, released) + FIND_IN_SET($attempt, cancelled) = 0`
+
+	// readSQL returns what the row says about the attempt, and zeros if there is no row.
+	readSQL statement = `SELECT token IS NOT NULL, ` + clock + `, COALESCE(token, 0),
+ COALESCE(lease_token, 0), COALESCE(owner, ` + empty + `), COALESCE(expires_at, 0) - ` + clock + `,
+ COALESCE(ttl, 0), COALESCE(holder, x''),
+ COALESCE(FIND_IN_SET($attempt, released), 0) > 0,
+ COALESCE(FIND_IN_SET($attempt, cancelled), 0) > 0,
+ COALESCE((LOCATE($queueid, queue) + 32) DIV 33, 0), COALESCE(LENGTH(queue) DIV 33, 0)
+FROM (SELECT 1 AS one) AS one LEFT JOIN $locks ON lock_key = $key LIMIT 1`
+
+	renewSQL statement = `UPDATE $locks SET ttl = $ttl, expires_at = LAST_INSERT_ID(` + clock + ` + $ttl)
+WHERE lock_key = $key AND owner = $attempt AND expires_at > ` + clock
+
+	// addReleased and addCancelled are the lists of tombstones with the attempt added. They keep
+	// the last 32.
+	addReleased  = `SUBSTRING_INDEX(CONCAT_WS(',', $attempt, NULLIF(released, ` + empty + `)), ',', 32)`
+	addCancelled = `SUBSTRING_INDEX(CONCAT_WS(',', $attempt, NULLIF(cancelled, ` + empty + `)), ',', 32)`
+
+	releaseSQL statement = `UPDATE $locks SET expires_at = ` + clock + `, owner = NULL,
+ released = ` + addReleased + `
+WHERE lock_key = $key AND owner = $attempt`
+
+	// keepSQL makes the lease end after $ttl. It gives it to an owner that nobody uses, so that no
+	// earlier request can extend it.
+	keepSQL statement = `UPDATE $locks SET ttl = $ttl, expires_at = ` + clock + ` + $ttl, owner = $queueid,
+ released = ` + addReleased + `
+WHERE lock_key = $key AND owner = $attempt AND expires_at > ` + clock
+
+	// cancelSQL removes the attempt and leaves a tombstone, which refuses a late duplicate.
+	cancelSQL statement = `INSERT INTO $locks (lock_key, name, expires_at, cancelled)
+VALUES ($key, $name, ` + clock + `, $attempt)
+ON DUPLICATE KEY UPDATE
+ cancelled = IF(FIND_IN_SET($attempt, cancelled), cancelled, ` + addCancelled + `),
+ queue = COALESCE(REPLACE(queue, CONCAT($queueid, ','), ` + empty + `), ` + empty + `),
+ expires_at = IF(owner <=> $attempt, ` + clock + `, expires_at),
+ owner = IF(owner <=> $attempt, NULL, owner)`
+
+	// shortenSQL makes the lease end after its TTL. It lasts longer only if the server's clock was
+	// set back.
+	shortenSQL statement = `UPDATE $locks SET expires_at = ` + clock + ` + ttl
+WHERE lock_key = $key AND ttl > 0 AND expires_at > ` + clock + ` + ttl`
+
+	// heldSQL returns those of the keys that have a lease.
+	heldSQL statement = `SELECT lock_key FROM $locks
+WHERE lock_key IN ($keys) AND owner IS NOT NULL AND expires_at > ` + clock + ` LIMIT $count`
+
+	// unlockedLeasesSQL returns those of the keys whose rows no transaction has locked.
+	unlockedLeasesSQL statement = `SELECT lock_key FROM $locks WHERE lock_key IN ($keys)
+LIMIT $count ` + forShare + ` SKIP LOCKED`
+)

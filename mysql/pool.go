@@ -1,0 +1,130 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strings"
+	"sync/atomic"
+
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// pool runs statements on the caller's pool. Each commits by itself, even if the server or the DSN
+// sets autocommit=0. A separate COMMIT would not do: a process that is stopped before it sends that
+// keeps the row locked, for longer than any TTL.
+type pool struct {
+	db         *sql.DB
+	autocommit atomic.Int32 // an autocommitState
+}
+
+type autocommitState = int32
+
+const (
+	autocommitUnknown autocommitState = iota // nobody has asked the server yet
+	autocommitOn
+	autocommitOff // we switch it on for each statement, which takes two more round trips
+)
+
+func newPool(db *sql.DB) *pool { return &pool{db: db} }
+
+// exec implements runner.
+func (p *pool) exec(ctx context.Context, text string) (res result, err error) {
+	err = p.run(ctx, func(q querier) error {
+		res, err = exec(ctx, q, text)
+		return err
+	})
+	return res, err
+}
+
+// row implements runner.
+func (p *pool) row(ctx context.Context, text string, dest ...any) error {
+	return p.run(ctx, func(q querier) error { return row(ctx, q, text, dest...) })
+}
+
+// keys returns the keys that a query finds.
+func (p *pool) keys(ctx context.Context, text string) (found []sqlkit.Key, err error) {
+	err = p.run(ctx, func(q querier) error {
+		found, err = queryKeys(ctx, q, text)
+		return err
+	})
+	return found, err
+}
+
+// run calls f, which runs one statement on q, until it is committed or has failed for good. q is
+// either p.db or one of its connections.
+func (p *pool) run(ctx context.Context, f func(q querier) error) error {
+	return sqlkit.Retry(ctx, isRetryable, func() error {
+		if err := p.learnAutocommit(ctx); err != nil {
+			return err
+		}
+		if p.autocommit.Load() == autocommitOff {
+			return p.onPrimary(ctx, []setting{{name: "autocommit", value: 1}}, f)
+		}
+		if err := f(p.db); !isReadOnly(err) {
+			return err
+		}
+		return p.onPrimary(ctx, nil, f) // database/sql does not say which connection has answered
+	})
+}
+
+// onPrimary calls f with a borrowed connection. A failover can leave the pool with connections to
+// the old primary. These are closed one by one, until f gets one that can write, or a new one cannot
+// write either.
+func (p *pool) onPrimary(ctx context.Context, settings []setting, f func(q querier) error) error {
+	for stale := p.db.Stats().OpenConnections; ; stale-- {
+		c, err := borrow(ctx, p.db, settings)
+		if err != nil {
+			return err
+		}
+		err = f(c)
+		c.giveBack(ctx, err)
+		if !isReadOnly(err) || stale <= 0 {
+			return err
+		}
+	}
+}
+
+// learnAutocommit asks the server, unless it has been asked before.
+func (p *pool) learnAutocommit(ctx context.Context) error {
+	if p.autocommit.Load() != autocommitUnknown {
+		return nil
+	}
+	var autocommit, completion string
+	err := row(ctx, p.db, "SELECT @@autocommit, @@completion_type LIMIT 1", &autocommit, &completion)
+	if err != nil {
+		return err
+	}
+	return p.setAutocommit(autocommit, completion)
+}
+
+var errChain = errors.New("with completion_type=CHAIN, every COMMIT leaves its connection of the pool in " +
+	"a new transaction, where a lock or a token would not be committed; add completion_type=0 to the DSN")
+
+// setAutocommit takes the variables of one connection. The others have the same.
+func (p *pool) setAutocommit(autocommit, completionType string) error {
+	switch {
+	case strings.EqualFold(completionType, "CHAIN"):
+		return errChain
+	case isOn(autocommit):
+		p.autocommit.Store(autocommitOn)
+	default:
+		p.autocommit.Store(autocommitOff)
+	}
+	return nil
+}
+
+// transact calls f in a transaction of ours, and commits it if f returns nil. It repeats the
+// transaction after a deadlock.
+func (p *pool) transact(ctx context.Context, level sql.IsolationLevel, f func(q querier) error) error {
+	return sqlkit.Retry(ctx, isRetryable, func() error {
+		// If this process is stopped, the server has to release the rows.
+		c, err := borrow(ctx, p.db, idleSettings(sqlkit.DefaultIdleTimeout))
+		if err != nil {
+			return err
+		}
+		err = c.transact(ctx, level, f)
+		c.giveBack(ctx, err)
+		return err
+	})
+}

@@ -1,1 +1,0 @@
-DELETE FROM $locks WHERE lock_key IN ($keys) AND $isold

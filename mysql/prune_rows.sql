@@ -1,1 +1,0 @@
-DELETE FROM $rows WHERE lock_key IN ($keys)
