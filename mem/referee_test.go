@@ -116,20 +116,22 @@ func (r *referee) releasing(k *watchedLock) {
 	defer r.mu.Unlock()
 	h := r.historyLocked(k.Name())
 	h.held = slices.DeleteFunc(h.held, func(other *watchedLock) bool { return other == k })
-	select {
-	case <-k.Lost():
-	default:
-		if !h.mayBeBroken(k) {
-			r.compareWithServer(k)
-		}
+	if !h.mayBeBroken(k) {
+		r.compareWithServer(k)
 	}
 }
 
-// compareWithServer checks that the server keeps k for longer than its holder believes.
+// compareWithServer checks that the server keeps k for longer than its holder believes, unless the
+// holder has been notified of a loss.
 func (r *referee) compareWithServer(k *watchedLock) {
-	valid := k.Valid()
-	r.server.mu.Lock()
+	r.server.mu.Lock() // first, so that the clean-up after a loss at this very moment has to wait
 	defer r.server.mu.Unlock()
+	select {
+	case <-k.Lost():
+		return
+	default:
+	}
+	valid := k.Valid()
 	rec := r.server.records[k.Name()]
 	kept := rec.first <= k.Token() && k.Token() <= rec.last &&
 		slices.ContainsFunc(rec.holders, func(h holder) bool { return time.Until(h.expires) > valid })

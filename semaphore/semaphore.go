@@ -15,8 +15,8 @@
 // If one caller at a time is enough, use the Locker itself: a semaphore needs more requests.
 //
 // Waiters get their slots one after the other, so many slots with short work are not fully used. With
-// 100 slots, 200 callers, 100 ms of work and round trips of 2 ms, the slots are in use for 86 % of
-// the time (simulated; go test -v -run ManySlots).
+// 100 slots, 200 callers, 100 ms of work and round trips of 2 ms, the slots are in use for about
+// 80 % of the time (simulated; go test -v -run ManySlots).
 //
 // What can go wrong:
 //

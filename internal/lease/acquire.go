@@ -131,6 +131,9 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
+	if gotGrant && !queue {
+		l.latency = now.Sub(began)
+	}
 	l.queueFirst = l.queuer != nil && (e.heldElsewhere || errors.Is(err, fencelock.ErrHeld))
 	expired := err == nil && !deadline(g).After(now) || errors.Is(err, fencelock.ErrLost)
 	if next := e.firstLocked(); err == nil && !expired && next != nil && next.accepts(r.TTL, g.First) {

@@ -493,3 +493,30 @@ func TestTimeThatPassesIsNoClockJump(t *testing.T) {
 	now := time.Now()
 	require.Zero(t, clockJump(now, now.Add(time.Hour)))
 }
+
+// Some drivers need several round trips for a renewal, and start from the beginning if it is cancelled.
+func TestARenewalGetsMoreTimeOnASlowServer(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.delay(0, ttl/10)
+		s.on("renew", func(ctx context.Context, _ Request) error { return travel(ctx, 3*ttl/10) })
+		k := acquire(t, l, "a")
+		time.Sleep(10 * ttl)
+		require.NoError(t, k.Err())
+	})
+}
+
+func TestAStuckRenewalDelaysNoOtherOnASlowServer(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.delay(0, ttl/10)
+		s.on("renew", func(ctx context.Context, r Request) error {
+			if r.Key == "stuck" {
+				return hang(ctx, r)
+			}
+			return nil
+		})
+		stuck, other := acquireAsync(t.Context(), l, "stuck"), acquire(t, l, "other")
+		time.Sleep(10 * ttl)
+		require.NoError(t, other.Err())
+		require.ErrorIs(t, (<-stuck).k.Err(), fencelock.ErrLost)
+	})
+}

@@ -30,7 +30,8 @@ type Locker struct {
 	entries      map[entryID]*entry
 	lastSharedID int // the last entryID.sharedID that was given out
 	renewals     renewals
-	handover     minimum // how long it takes to hand a lock over to another process
+	handover     minimum       // how long it takes to hand a lock over to another process
+	latency      time.Duration // how long the last successful Try or Renew has taken
 
 	// queueFirst means that the last attempt, for any name, found its lock taken, and that the server has a queue. Then the
 	// next Acquire skips Driver.Try and calls Queuer.Queue at once. For a lock that several processes use all the time, a

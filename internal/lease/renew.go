@@ -122,7 +122,16 @@ func (l *Locker) renewDue() {
 	l.setRenewTimerLocked()
 }
 
-// renew sends one batch. It waits for a quarter of the TTL at most, so that one renewal that hangs does not delay the
+// renewTimeoutLocked returns how long one batch of renewals may take. That is a quarter of the TTL, so
+// that a lease gets three tries. A slow server gets longer, because a renewal may need several round
+// trips. But two batches must fit into the TTL: what the server has confirmed only counts when the
+// batch returns, and a lease that is stuck delays that until the timeout.
+func (l *Locker) renewTimeoutLocked(ttl time.Duration) time.Duration {
+	const roundTrips = 5
+	return min(max(ttl/4, roundTrips*l.latency), ttl/20*9)
+}
+
+// renew sends one batch. Its time is limited, so that one renewal that hangs does not delay the
 // others. What the server has confirmed by then counts, and the rest is tried again.
 func (l *Locker) renew(ttl time.Duration, batch []*lease) {
 	var live []*lease
@@ -134,18 +143,22 @@ func (l *Locker) renew(ttl time.Duration, batch []*lease) {
 			live, rs, gs = append(live, s), append(rs, s.request), append(gs, s.grant)
 		}
 	}
+	timeout := l.renewTimeoutLocked(ttl)
 	l.mu.Unlock()
 	if len(live) == 0 {
 		return
 	}
 	errs := make([]error, len(live))
 	sent := time.Now()
-	ctx, cancel := context.WithTimeout(context.Background(), ttl/4)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	l.driver.Renew(ctx, rs, gs, errs)
 	cancel()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if errors.Join(errs...) == nil {
+		l.latency = time.Since(sent)
+	}
 	for i, s := range live {
 		if s.entry.lease == s {
 			l.endRenewalLocked(s, gs[i], errs[i], sent)
