@@ -2,10 +2,14 @@ package mem
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -126,4 +130,26 @@ func TestAPlainWrapper(t *testing.T) {
 			return plainLocker{l.(*Locker)}
 		})
 	})
+}
+
+func TestEveryLongDurationWorks(t *testing.T) {
+	for _, d := range []time.Duration{30 * 24 * time.Hour, 100 * 365 * 24 * time.Hour, math.MaxInt64} {
+		synctest.Test(t, func(t *testing.T) {
+			server := NewServer()
+			opts := []fencelock.Option{fencelock.TTL(d), fencelock.Wait(d), fencelock.Backoff(d, d), fencelock.MinHold(d)}
+			l, err := New(server)
+			require.NoError(t, err)
+			other, err := New(server)
+			require.NoError(t, err)
+			require.NoError(t, fencelock.WithLocks(t.Context(), l, []string{"a", "b"}, func(ctx context.Context, _ []fencelock.Token) error {
+				limited, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+				_, refusal := other.Acquire(limited, "a", opts...)
+				require.ErrorIs(t, refusal, fencelock.ErrHeld, d)
+				return context.Cause(ctx)
+			}, opts...), d)
+			time.Sleep(time.Hour)
+			require.Equal(t, []string{"a", "b"}, server.Held(), "because of MinHold(%v)", d)
+		})
+	}
 }
