@@ -1,0 +1,78 @@
+package cas
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"github.com/fencelock/fencelock/internal/lease"
+)
+
+// attempt is what the driver knows about a request from its first granting write on.
+type attempt struct {
+	base string    // the version that the granting write replaces
+	sent time.Time // when that write was first sent
+
+	// forget removes the attempt when the engine has long stopped asking about it. The engine does
+	// not say when it gives up a release or an undo.
+	forget      *time.Timer
+	forgetAfter time.Duration
+
+	// unanswered is when the first renewal was sent whose result is unknown, or zero. Only renew
+	// uses it, and the renewals of one lock do not overlap.
+	unanswered time.Time
+
+	mu     sync.Mutex
+	latest state // the last version that is known to be ours
+}
+
+func (a *attempt) known() state {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.latest
+}
+
+func (a *attempt) confirm(s state) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.latest = s
+	a.forget.Reset(a.forgetAfter)
+}
+
+func (a *attempt) grant(s state) lease.Grant {
+	a.confirm(s)
+	return lease.Grant{First: s.First, Last: s.Last, Since: a.sent, TTL: s.TTL, State: a}
+}
+
+// attempts lets Undo find the attempts that may have left something.
+type attempts struct {
+	mu   sync.Mutex
+	byID map[string]*attempt
+}
+
+func (as *attempts) begin(r lease.Request, base string) *attempt {
+	a := &attempt{base: base, sent: time.Now(), forgetAfter: 3*min(r.TTL, math.MaxInt64/4) + time.Minute}
+	as.mu.Lock()
+	defer as.mu.Unlock()
+	if as.byID == nil {
+		as.byID = make(map[string]*attempt)
+	}
+	as.byID[r.Attempt] = a
+	a.forget = time.AfterFunc(a.forgetAfter, func() { as.end(r) })
+	return a
+}
+
+func (as *attempts) find(r lease.Request) *attempt {
+	as.mu.Lock()
+	defer as.mu.Unlock()
+	return as.byID[r.Attempt]
+}
+
+func (as *attempts) end(r lease.Request) {
+	as.mu.Lock()
+	defer as.mu.Unlock()
+	if a := as.byID[r.Attempt]; a != nil {
+		a.forget.Stop()
+		delete(as.byID, r.Attempt)
+	}
+}

@@ -1,0 +1,73 @@
+package cas
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
+)
+
+// Locker is a [fencelock.Locker] that keeps its locks in a [Store]. It is safe for concurrent use.
+type Locker struct{ engine *lease.Locker }
+
+var _ fencelock.Breaker = (*Locker)(nil)
+
+// New returns a Locker on s, which may be a [Watcher]. It sends nothing. Besides the options of
+// package fencelock, it accepts [LocalExpiry].
+func New(s Store, opts ...fencelock.Option) (*Locker, error) {
+	if s == nil {
+		return nil, errors.New("fencelock: cas.New: the Store is nil")
+	}
+	slowPolls := fencelock.Backoff(100*time.Millisecond, 2*time.Second) // requests may cost money
+	set, err := lease.Options("cas.New", option.ForLocker, append([]fencelock.Option{slowPolls}, opts...), localExpiryKey)
+	if err != nil {
+		return nil, err
+	}
+	d := &driver{records: records{store: s, localExpiry: set.Own(localExpiryKey) != nil}}
+	if w, ok := s.(Watcher); ok {
+		return &Locker{lease.New(wakingDriver{d, w}, set)}, nil
+	}
+	return &Locker{lease.New(d, set)}, nil
+}
+
+const localExpiryKey option.Key = "cas.LocalExpiry"
+
+// LocalExpiry makes a Locker ignore [Snapshot.Written]. It then takes a lock from a crashed holder
+// only after it has itself seen the record unchanged for a TTL, so the one TryAcquire of a new
+// process never does. Use it if Written and Now may differ by more than a second for the same
+// moment, for example behind a proxy that sets its own Date header. Tokens still come from Now.
+//
+// It is an option for [New], kube.New and s3.New. Give it to every Locker of the store.
+func LocalExpiry() fencelock.Option {
+	return func(s *option.Set) { s.Put(localExpiryKey, true) }
+}
+
+// Acquire waits until it gets the lock on name. See [fencelock.Locker].
+func (l *Locker) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	return l.engine.Acquire(ctx, name, opts...)
+}
+
+// TryAcquire makes one attempt to get the lock on name. At the first use of a name, that takes up
+// to two seconds. See [fencelock.Locker].
+func (l *Locker) TryAcquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	return l.engine.TryAcquire(ctx, name, opts...)
+}
+
+// Status reports who holds the lock on name. See [fencelock.Inspector].
+func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, error) {
+	return l.engine.Status(ctx, name)
+}
+
+// Break takes the lock on name away from its holder, who notices it at the next renewal. See
+// [fencelock.Breaker].
+func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) error {
+	return l.engine.Break(ctx, name, t)
+}
+
+// Close releases all locks and undoes pending attempts. Holders are notified that they have lost
+// their locks, and waiting calls return [fencelock.ErrClosed]. Close returns when everything is
+// done or ctx ends, and may be called again. It does not close the Store.
+func (l *Locker) Close(ctx context.Context) error { return l.engine.Close(ctx) }

@@ -1,0 +1,42 @@
+// Package cas makes fenced locks from any store with compare-and-swap. Packages kube and s3 are
+// built on it. To add a backend, implement the two methods of [Store], pass it to [New], and run
+// package locktest. The example is a complete store.
+//
+// # What these locks promise
+//
+// The promises of package fencelock hold, with these differences:
+//
+//   - The first use of a name waits for up to two seconds, even in TryAcquire. A context or a Wait
+//     that ends sooner fails, but the next call does not start over.
+//   - One holder at a time also requires that the clocks of the store's servers agree within a
+//     second; but see [LocalExpiry].
+//   - Tokens are microseconds of the store's clock. They can fall only if a record is lost while
+//     its last token is ahead of that clock: because the clock went back, or after MinToken.
+//   - One small record stays for each name, and Release rewrites it instead of deleting it.
+//   - There is no queue and no fairness. Waiters poll, by default with Backoff(100ms, 2s).
+//   - Shared is refused. Status does not know Since and Waiters, and its For is an upper bound.
+//
+// An uncontended lock on a known name costs one Get and two Puts. A renewal costs one Put.
+//
+// # How it works
+//
+// Every write replaces the version that its writer has seen, and no version comes back:
+//
+//	missing ──create──▶ new ──2 s, grant──▶ held ──release, Break──▶ free
+//	                                        │ ▲ ▲                      │
+//	           renew; grant after the TTL ──┴─┘ └─────────grant────────┘
+//
+// A new record is free, so a create that arrives late is harmless. It is granted only after two
+// seconds, because a deleted predecessor may have issued tokens in the same second of the store's
+// clock.
+//
+// The store expires nothing. A contender replaces a held version when one of two lower bounds of
+// its age has reached the TTL: how long this process has known the version, by its monotonic clock,
+// or Now - Written - 2 s, by the store's clock. One second is for rounding, and one for differences
+// between servers. The second bound lets a single TryAcquire follow a holder that has crashed. No
+// client's wall clock counts.
+//
+// A conflict never means by itself that a lock is held or lost, because a client that repeats a
+// write meets its own first one. So the Locker reads after every conflict. To undo a granting write
+// that may still be on its way, it replaces the version on which that write depends.
+package cas

@@ -1,0 +1,66 @@
+package cas
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// Store keeps one small record for each key. The keys are results of [SafeName]. A record is JSON
+// of at most 2 KiB, which the Store need not understand. Records are never deleted.
+//
+// The methods are called concurrently, and must return when ctx ends. A request may be lost,
+// repeated, or take effect after its call has returned an error.
+type Store interface {
+	// Get returns the record, and must see every Put that has succeeded: no cache, and no replica
+	// that lags. If there is no record, it returns a Snapshot without a Version, and no error.
+	Get(ctx context.Context, key string) (Snapshot, error)
+
+	// Put writes data if the record has the given version, atomically, and returns the new version.
+	// An empty version means that the record must not exist. If the condition fails, even because
+	// the record is gone, the error matches [ErrConflict].
+	Put(ctx context.Context, key string, data []byte, version string) (string, error)
+}
+
+// Snapshot is a record as a [Store] has read it.
+type Snapshot struct {
+	// Data is what Put has written.
+	Data []byte
+
+	// Version identifies this state of the record. Other data under the same key must never have
+	// the same Version, even after the record was deleted. A hash of Data is enough.
+	Version string
+
+	// Now is the time of the read by the store's clock, never by the client's. It is required,
+	// because tokens come from it. It may be rounded down to a second.
+	Now time.Time
+
+	// Written is when this version was written, by the same clock, and may be rounded in the same
+	// way. It must not lie before the call of its Put. If it is zero, a process has to watch a
+	// crashed holder for a whole TTL before it takes over.
+	Written time.Time
+}
+
+// Watcher is a [Store] that can wake waiters, so that they need not wait for their next poll.
+type Watcher interface {
+	Store
+
+	// Watch returns a channel that receives something after the record has changed. It needs a
+	// buffer of one, and sends must not block. The watch lasts until ctx ends; close the channel if
+	// it breaks before. A wake-up that is missed or needless costs only time.
+	Watch(ctx context.Context, key string) (<-chan struct{}, error)
+}
+
+// The errors of a [Store] that mean something to a [Locker]. They may be wrapped.
+var (
+	// ErrConflict means that the condition of a Put has failed.
+	ErrConflict = errors.New("the record has changed")
+
+	// ErrThrottled means that the store asks for fewer requests. Acquire pauses and tries again.
+	// TryAcquire returns the error.
+	ErrThrottled = errors.New("the store limits the rate of requests")
+
+	// ErrDenied means that repeating the request cannot help, for example because a permission is
+	// missing. A release or a clean-up is then not repeated.
+	ErrDenied = errors.New("the store denies the request")
+)
