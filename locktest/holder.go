@@ -64,13 +64,14 @@ func shortLocksNeedNoRequestForHolder(t *tester) {
 	const hold, brief, samples = 20 * time.Millisecond, 80 * time.Millisecond, 5
 	requests := func(holder string) (counts []int) {
 		l := t.newLocker(fencelock.Holder(holder))
-		t.release(t.acquire(l, t.newName())) // connects to the server
+		name := t.newName()
+		t.release(t.acquire(l, name)) // connects to the server; the first use of a name may be slow
 		for start := time.Now(); len(counts) < samples; {
 			if time.Since(start) > shortWait {
 				t.repeat("only %d locks were acquired and released within %v each", len(counts), brief)
 			}
 			before, began := t.backend.Commands(t), time.Now()
-			lock := t.acquire(l, t.newName())
+			lock := t.acquire(l, name)
 			t.checkStaysHeld(lock, hold)
 			t.release(lock)
 			if time.Since(began) < brief {
