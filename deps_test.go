@@ -31,6 +31,7 @@ var goRedis = client{
 // must not depend on the client of another.
 var backends = map[string]client{
 	"mem":     {},
+	"cas":     {},
 	"redis":   goRedis,
 	"redlock": goRedis,
 	"mysql":   {}, // it uses database/sql, and the caller imports the driver
@@ -167,11 +168,11 @@ func TestBackendsImportOnlyTheirOwnClient(t *testing.T) {
 	for name, client := range backends {
 		own, modules := dependencies(t, packages, module+"/"+name)
 		for other := range backends {
-			if slices.Contains(own, other) {
+			if other != "cas" && slices.Contains(own, other) { // cas is there to be built on
 				t.Errorf("%s imports another backend: %s", name, other)
 			}
 		}
-		if bad := without(own, ".", "internal/backoff", "internal/option", "internal/lease", "internal/redisnode", "internal/redismigrate", "internal/session", "internal/sqlkit", "internal/sqllease", "internal/zksession"); len(bad) > 0 {
+		if bad := without(own, ".", "cas", "internal/backoff", "internal/casrecord", "internal/option", "internal/lease", "internal/redisnode", "internal/redismigrate", "internal/session", "internal/sqlkit", "internal/sqllease", "internal/zksession"); len(bad) > 0 {
 			t.Errorf("%s must not import the packages %q of this module", name, bad)
 		}
 		if bad := without(modules, append(client.brings, client.module)...); len(bad) > 0 {
