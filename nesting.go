@@ -16,7 +16,7 @@ type section struct {
 	locker Locker
 	name   string
 	lock   Lock
-	ctx    context.Context // of the function
+	ctx    context.Context //nolint:containedctx // of the function; only compared, never passed on
 	over   atomic.Bool     // the function has returned, or the lock is lost
 }
 

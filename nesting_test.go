@@ -22,7 +22,7 @@ func derivedFrom(t *testing.T, parent context.Context) []context.Context {
 	limited, stop := context.WithTimeout(context.WithValue(cancellable, key{}, 1), time.Hour)
 	t.Cleanup(stop)
 	return []context.Context{
-		parent, context.WithValue(parent, key{}, 1), cancellable, limited, struct{ context.Context }{limited},
+		parent, context.WithValue(parent, key{}, 1), cancellable, limited, struct{ context.Context }{limited}, //nolint:containedctx // a derived context
 	}
 }
 

@@ -115,7 +115,7 @@ func TestEveryObserverIsCalledInOrder(t *testing.T) {
 	for _, opts := range [][]fencelock.Option{
 		{note("metrics"), fencelock.Observe(nil)}, {fencelock.Observe(nil), note("metrics")},
 	} {
-		_, err := Options("redis.New", option.ForLocker, opts)
+		_, err = Options("redis.New", option.ForLocker, opts)
 		require.ErrorContains(t, err, "Observe(nil)")
 	}
 	s, err = Options("redis.New", option.ForLocker, nil)
