@@ -20,6 +20,7 @@ import (
 )
 
 func TestConformanceLease(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t, "max_connections=400")
 	migrate(t, server)
 	locktest.Run(t, suite(server, "lease", server.Addr(), server.URL()))
@@ -27,6 +28,7 @@ func TestConformanceLease(t *testing.T) {
 
 // The same suite through a pooler, with pgx in its default mode, which prepares statements.
 func TestConformanceLeaseThroughPgBouncer(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
@@ -78,8 +80,10 @@ func suite(server *testserver.Postgres, style, addr, url string, set ...func(*pg
 		Worker: func(testing.TB) *exec.Cmd {
 			return locktest.Self(urlEnv+"="+url, styleEnv+"="+style)
 		},
-		TTL:    2 * time.Second,
-		Queues: style == "lease",
+		TTL:      2 * time.Second,
+		Queues:   style == "lease",
+		Features: locktest.MinHold | locktest.Holder,
+		Scope:    locktest.ScopeDriver,
 	}
 }
 
@@ -112,6 +116,7 @@ func stick(t testing.TB, server *testserver.Postgres, key string) (release func(
 }
 
 func TestFence(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	locktest.RunFence(t, func(testing.TB) fencelock.Fence { return inTxFence{pool} })
 }
@@ -130,6 +135,7 @@ func (f inTxFence) Admit(ctx context.Context, name string, token fencelock.Token
 }
 
 func TestTokens(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	locktest.RunTokens(t, func(t testing.TB) fencelock.TokenSource {
 		s, err := pg.NewTokens(pool)
@@ -139,6 +145,7 @@ func TestTokens(t *testing.T) {
 }
 
 func TestOptimisticTokens(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	locktest.RunTokens(t, func(t testing.TB) fencelock.TokenSource {
 		s, err := pg.NewOptimisticTokens(pool)

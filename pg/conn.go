@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"strconv"
 	"sync"
 	"time"
 
@@ -13,7 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/pgstore"
 )
 
 // watchAfter is how long a connection must be idle before we watch it. If one statement follows the other closely, a
@@ -35,10 +36,12 @@ const watchAfter = 2 * time.Millisecond
 //	                          closing ◄─────────► closed
 //	                                Close may be repeated
 type conn struct {
-	db   *database
-	c    *pgx.Conn
-	pid  int64
-	name string // the application_name, which no other connection ever has
+	db     *database
+	c      *pgx.Conn
+	pid    int64
+	name   string // the application_name, which no other connection ever has
+	pooled bool   // there is a pooler between us and the server
+	moved  bool   // a statement has reached another server process; belongs to the goroutine that uses the connection
 
 	mayHoldLock bool // the server may have a lock of this session; belongs to the goroutine that uses the connection
 
@@ -83,7 +86,7 @@ func (d *database) connect(ctx context.Context, method string, ttl time.Duration
 		return nil, fmt.Errorf("cannot open a separate connection for the lock: %w", err)
 	}
 	c.c = pc
-	if c.pid, err = d.configureSession(ctx, pc, c.name, ttl); err != nil {
+	if err = c.configure(ctx, ttl); err != nil {
 		hangUp(ctx, pc)
 		<-pc.PgConn().CleanupDone()
 		return nil, err
@@ -94,44 +97,13 @@ func (d *database) connect(ctx context.Context, method string, ttl time.Duration
 	return c, nil
 }
 
-// configureSession changes the settings of a session and returns the server process that serves it. It changes nothing before it
-// is certain that no other client uses this process.
-func (d *database) configureSession(ctx context.Context, pc *pgx.Conn, name string, ttl time.Duration) (int64, error) {
-	ms := func(d time.Duration) string { return strconv.FormatInt(max(1, d.Milliseconds()), 10) }
-	s := func(d time.Duration) string { return strconv.FormatInt(max(1, int64(d/time.Second)), 10) }
-	settings := [][2]string{
-		{"application_name", name},
-		// A client that has fallen silent must not keep its lock.
-		{"idle_session_timeout", ms(ttl)},
-		{"idle_in_transaction_session_timeout", ms(ttl)},
-		{"tcp_user_timeout", ms(ttl)},
-		{"tcp_keepalives_idle", s(ttl / 3)},
-		{"tcp_keepalives_interval", s(ttl / 6)},
-		{"tcp_keepalives_count", "3"},
-		// A client that has gone must not stay in a queue.
-		{"client_connection_check_interval", ms(min(ttl/3, time.Second))},
-		// Those of the role may be too short to wait for a lock. Our longest statement takes 2*slice.
-		{"lock_timeout", "30s"},
-		{"statement_timeout", "60s"},
-		{"transaction_timeout", "0"}, // a row lock may be held for longer
-		{"default_transaction_isolation", "read committed"},
+// Query implements pgstore.Querier.
+func (c *conn) Query(ctx context.Context, sql string, args []any, row func(pgstore.Scanner) error) error {
+	err := defaultMode{c.c}.Query(ctx, sql, args, row)
+	if c.pooled && isForeignSession(err) {
+		return errTransactionPooling
 	}
-	var names, values []string
-	for _, kv := range settings {
-		names, values = append(names, kv[0]), append(values, kv[1])
-	}
-	pid := int64(pc.PgConn().PID())
-	for {
-		var serving int64
-		err := pc.QueryRow(ctx, d.t.sql("settings.sql"), pgx.QueryExecModeExec, pid, names, values).Scan(&serving, nil)
-		if err != nil || serving == pid {
-			return pid, err
-		}
-		d.path.Store(pooler) // perhaps it was added after the Locker had been created
-		if pid, err = d.pooledBySession(ctx, pc); err != nil {
-			return 0, err
-		}
-	}
+	return err
 }
 
 // do runs f, which uses the connection and returns soon after its ctx has ended.
@@ -142,7 +114,12 @@ func (c *conn) do(ctx context.Context, f func(ctx context.Context) error) error 
 		return err
 	}
 	defer c.finish()
-	return f(ctx)
+	err := f(ctx)
+	if errors.Is(err, errTransactionPooling) {
+		c.moved = true
+		c.db.transactionPooling.Store(true)
+	}
+	return err
 }
 
 // watch reads what the server sends without being asked, until somebody interrupts it or the connection ends.
@@ -220,18 +197,21 @@ func (c *conn) Close(ctx context.Context) error {
 		return err
 	}
 	defer c.finish()
+	if c.pooled && !c.c.IsClosed() {
+		c.retract(ctx)
+	}
 	hangUp(ctx, c.c)
 	select {
 	case <-c.c.PgConn().CleanupDone():
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !c.mayHoldLock {
+	if !c.mayHoldLock || c.moved { // a process that others use, too, must not be terminated
 		return nil
 	}
 	err := c.terminate(ctx)
 	c.mayHoldLock = err != nil
-	if poolClosed(err) {
+	if c.db.IsClosed(err) {
 		return lease.Final(err) // we have closed our own connection, so the server ends the session soon
 	}
 	return err
@@ -245,23 +225,23 @@ func hangUp(ctx context.Context, c *pgx.Conn) {
 	_ = c.PgConn().Conn().Close()
 }
 
+// terminateSession ends the process $1 if its application_name is $2, and returns whether it was still
+// there. The number alone is not enough: by now, another session may have it.
+const terminateSession pgstore.Statement = `
+SELECT count(pg_terminate_backend(pid)) > 0 FROM pg_stat_activity WHERE pid = $1::bigint AND application_name = $2::text`
+
 // terminate ends the session on the server and waits until it has gone, because its locks go with it. The server may not
 // have noticed that we have closed the connection.
 func (c *conn) terminate(ctx context.Context) error {
-	pause := time.NewTimer(0)
-	defer pause.Stop()
-	for d := time.Millisecond; ; d = min(2*d, 50*time.Millisecond) {
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		var left int
-		// The number of the process alone is not enough: by now, another session may have it.
-		_, err := c.db.row(ctx, c.db.t.sql("terminate.sql"), []any{c.pid, c.name}, &left)
-		if err != nil || left == 0 {
+	pauses := backoff.Backoff{Min: time.Millisecond, Max: 50 * time.Millisecond}
+	for {
+		var alive bool
+		err := c.db.row(ctx, terminateSession, []any{c.pid, c.name}, &alive)
+		if err != nil || !alive {
 			return err
 		}
-		pause.Reset(d)
+		if err = pauses.Sleep(ctx); err != nil {
+			return err
+		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 )
 
 func TestContest(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}

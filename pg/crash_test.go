@@ -16,6 +16,7 @@ import (
 // The server is killed again and again. No token is issued twice, and no lease is forgotten,
 // whatever the session's synchronous_commit.
 func TestTokensSurviveACrash(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t, "wal_writer_delay=10s") // what is not flushed at commit is lost
 	migrate(t, server)
 	rounds := 3
@@ -64,6 +65,7 @@ func TestTokensSurviveACrash(t *testing.T) {
 
 // A lagging standby takes over: the counter is lost, the tokens still rise.
 func TestTokensRiseThroughAFailover(t *testing.T) {
+	t.Parallel()
 	pair := testserver.PostgresPair(t)
 	migrate(t, pair.Primary)
 	// The standby may not know of a release, which waits for no disk. Then the next holder waits for the TTL.

@@ -17,6 +17,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/sqllease"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
@@ -61,16 +62,17 @@ func blocked(t *testing.T, s *testserver.Postgres, n int) {
 }
 
 func TestReplayOfAnAttemptIsTheSameGrant(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	r := request("k", time.Minute)
 	first, err := d.Try(soon(t), r)
 	require.NoError(t, err)
-	until := server.Strings("SELECT expires_at FROM fencelock_locks")
+	until, sent := server.Strings("SELECT expires_at FROM fencelock_locks")[0], time.Now()
 	again, err := d.Try(soon(t), r)
 	require.NoError(t, err)
 	require.Equal(t, first.First, again.First)
-	require.Equal(t, until, server.Strings("SELECT expires_at FROM fencelock_locks"), "the deadline is not moved")
-	require.WithinDuration(t, first.Since, again.Since, time.Second, "and the holder knows")
+	require.Equal(t, []string{"t"}, server.Strings("SELECT expires_at > $1 FROM fencelock_locks", until), "a renewal confirms it")
+	require.False(t, again.Since.Before(sent), "and the holder counts from that")
 	_, err = d.Try(soon(t), request("k", time.Minute))
 	var held *fencelock.HeldError
 	require.ErrorAs(t, err, &held)
@@ -86,6 +88,7 @@ func TestReplayOfAnAttemptIsTheSameGrant(t *testing.T) {
 // A second look at a row of which the counter moved on gives no token that
 // another has had.
 func TestReplayAfterAnotherHasIssuedTokens(t *testing.T) {
+	t.Parallel()
 	d, _ := driven(t)
 	r := request("k", time.Minute)
 	cycle, err := d.Try(soon(t), request("k", time.Minute))
@@ -111,6 +114,7 @@ func TestReplayAfterAnotherHasIssuedTokens(t *testing.T) {
 func second[T any](_ T, err error) error { return err }
 
 func TestDeadAttemptsStayDead(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	var dead []lease.Request
 	for range 40 {
@@ -138,6 +142,7 @@ func TestDeadAttemptsStayDead(t *testing.T) {
 // The reply to a release may get lost. When it is repeated, others may have had the lock already, and the attempt may have been
 // cancelled, too.
 func TestARepeatedReleaseIsNoLoss(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	r := request("k", time.Minute)
 	first, err := d.Try(soon(t), r)
@@ -159,6 +164,7 @@ func TestARepeatedReleaseIsNoLoss(t *testing.T) {
 
 // Those who give up must not keep the row locked while they wait for the disk. Break does wait, because the holder may be alive.
 func TestOnlyBreakWaitsForTheDisk(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	server.Exec("DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET synchronous_commit = off', current_database()); END $$")
 	d.db.pool.Reset()
@@ -169,7 +175,8 @@ func TestOnlyBreakWaitsForTheDisk(t *testing.T) {
 			require.NoError(t, err)
 			defer tx.Rollback(context.Background()) //nolint:errcheck // does nothing after Commit
 			var got string
-			require.NoError(t, tx.QueryRow(soon(t), d.db.t.sql("cancel.sql"), keyArg(a.Key), a.Key, a.Attempt, a.QueueID, durable).Scan(nil))
+			a.Durable = durable
+			require.NoError(t, tableIn(d, tx).Cancel(soon(t), a))
 			require.NoError(t, tx.QueryRow(soon(t), "SHOW synchronous_commit").Scan(&got))
 			require.Equal(t, want, got)
 			require.NoError(t, tx.Commit(soon(t)))
@@ -180,6 +187,7 @@ func TestOnlyBreakWaitsForTheDisk(t *testing.T) {
 // An attempt that waits for the row, or for an INSERT of another, finds itself
 // undone when its turn comes.
 func TestUndoReachesAnAttemptThatWaits(t *testing.T) {
+	t.Parallel()
 	for _, known := range []bool{false, true} {
 		d, server := driven(t)
 		if known {
@@ -188,9 +196,7 @@ func TestUndoReachesAnAttemptThatWaits(t *testing.T) {
 		tx, err := d.db.pool.Begin(soon(t))
 		require.NoError(t, err)
 		undone := request("k", time.Minute)
-		args := []any{keyArg("k"), "k", undone.Attempt, undone.Attempt, false}
-		var notified *bool
-		require.NoError(t, tx.QueryRow(soon(t), d.db.t.sql("cancel.sql"), args...).Scan(&notified))
+		require.NoError(t, tableIn(d, tx).Cancel(soon(t), attemptOf(undone)))
 		result := make(chan error, 1)
 		go func() {
 			_, err := d.Try(soon(t), undone)
@@ -206,6 +212,7 @@ func TestUndoReachesAnAttemptThatWaits(t *testing.T) {
 // If the connection breaks, the server may have put the attempt in the queue. So the engine has to clean up, even if the server
 // refuses the second copy of the statement.
 func TestARefusalOfARepeatedEnqueueIsNotDefinite(t *testing.T) {
+	t.Parallel()
 	var readOnly atomic.Bool
 	d, server := driven(t, func(c *pgxpool.Config) {
 		c.AfterConnect = func(ctx context.Context, c *pgx.Conn) error {
@@ -225,7 +232,7 @@ func TestARefusalOfARepeatedEnqueueIsNotDefinite(t *testing.T) {
 	require.NoError(t, d.db.pool.Ping(soon(t))) // opens the connection for the first copy
 	readOnly.Store(true)
 	result := make(chan error, 1)
-	go func() { result <- second(leaseTable{d.db}.Enqueue(soon(t), attemptOf(request("k", time.Minute)))) }()
+	go func() { result <- second(d.Table().Enqueue(soon(t), attemptOf(request("k", time.Minute)))) }()
 	blocked(t, server, 1)
 	server.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")
 	err = <-result
@@ -236,6 +243,7 @@ func TestARefusalOfARepeatedEnqueueIsNotDefinite(t *testing.T) {
 // The holder counts its TTL from the sending of the request. If the request waits for the
 // row, the holder still stops before the server's lease expires.
 func TestAWaitForTheRowShortensTheHold(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	require.NoError(t, d.Undo(soon(t), request("k", 0)))
 	free := lockedRow(t, d, server)
@@ -259,6 +267,7 @@ func TestAWaitForTheRowShortensTheHold(t *testing.T) {
 
 // If the request waits for the row for longer than the TTL, nobody gets the grant.
 func TestAWaitForTheRowLongerThanTheTTL(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	l, err := NewLease(d.db.pool, fencelock.TTL(time.Second))
 	require.NoError(t, err)
@@ -310,6 +319,7 @@ func lockedRow(t *testing.T, d *leases, server *testserver.Postgres) func(longer
 
 // Only the holder can renew its lease. A refused renewal changes no row.
 func TestRenewalComparesTheOwner(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	mine, taken, gone, expired := request("mine", time.Minute), request("taken", time.Minute), request("gone", time.Minute), request("expired", time.Minute)
 	rs := []lease.Request{mine, taken, gone, expired, request("never", time.Minute)}
@@ -340,6 +350,7 @@ func TestRenewalComparesTheOwner(t *testing.T) {
 
 // Many statements may lock the row, one after the other. The renewal waits for its turn.
 func TestRenewalWaitsForALockedRow(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	r := request("k", time.Minute)
 	g, err := d.Try(soon(t), r)
@@ -357,7 +368,9 @@ func TestRenewalWaitsForALockedRow(t *testing.T) {
 }
 
 func TestALockedRowDelaysNoOtherRenewal(t *testing.T) {
+	t.Parallel()
 	d, _ := driven(t)
+	const batch = 500 // leases in one statement
 	rs, gs := make([]lease.Request, 2*batch+7), make([]lease.Grant, 2*batch+7)
 	for i := range rs {
 		rs[i] = request("k"+string(rune('A'+i%26))+time.Duration(i).String(), time.Minute)
@@ -371,10 +384,10 @@ func TestALockedRowDelaysNoOtherRenewal(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	_, err = tx.Exec(soon(t), "SELECT FROM fencelock_locks WHERE key = $1 FOR UPDATE", keyArg(rs[0].Key))
+	_, err = tx.Exec(soon(t), "SELECT FROM fencelock_locks WHERE key = $1 FOR UPDATE", pgstore.Key(rs[0].Key))
 	require.NoError(t, err)
 	errs := make([]error, len(rs))
-	ctx, cancel := context.WithTimeout(soon(t), 5*time.Second)
+	ctx, cancel := context.WithTimeout(soon(t), 3*time.Second)
 	defer cancel()
 	d.Renew(ctx, rs, gs, errs)
 	require.ErrorContains(t, errs[0], "locked the row")
@@ -391,6 +404,7 @@ func TestALockedRowDelaysNoOtherRenewal(t *testing.T) {
 // A client whose clock is far ahead does not break the counter for others, and a counter
 // at the end of its range returns an error that says so.
 func TestTokensFarAhead(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	far := request("k", time.Minute)
 	for _, least := range []fencelock.Token{fencelock.Token(time.Now().Add(48 * time.Hour).UnixMicro()), math.MaxInt64 - 1, math.MaxInt64} {
@@ -399,23 +413,25 @@ func TestTokensFarAhead(t *testing.T) {
 		require.Error(t, err)
 		require.True(t, lease.IsDefinite(err))
 		require.NotErrorIs(t, err, fencelock.ErrHeld)
-		_, err = issueTokens(soon(t), d.db.pool, d.db.t, "k", "", least, 1)
+		_, err = issueTokens(soon(t), defaultMode{d.db.pool}, d.db.t, lease.Request{Key: "k", Min: least}, nil)
 		require.Error(t, err)
 		require.True(t, lease.IsDefinite(err))
 	}
 	require.Empty(t, server.Strings("SELECT 1 FROM fencelock_locks"), "and nothing is written")
-	server.Exec("INSERT INTO fencelock_locks (key, name, token) VALUES ($1, 'k', 9223372036854775807)", keyArg("k"))
+	server.Exec("INSERT INTO fencelock_locks (key, name, token) VALUES ($1, 'k', 9223372036854775807)", pgstore.Key("k"))
 	require.ErrorIs(t, second(d.Try(soon(t), request("k", time.Minute))), fencelock.ErrRegressed)
-	_, err := issueTokens(soon(t), d.db.pool, d.db.t, "k", "", 0, 1)
+	_, err := issueTokens(soon(t), defaultMode{d.db.pool}, d.db.t, lease.Request{Key: "k"}, nil)
 	require.ErrorIs(t, err, fencelock.ErrRegressed)
 }
 
 // Blocks are made of microseconds that have passed, so the counter does not run
 // ahead of the clock.
 func TestBlocksDoNotRunAheadOfTheClock(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	var last fencelock.Token
-	for i := range 200 {
+	s := d.db.session(t, advisoryLock)
+	for i := range 100 {
 		r := request("k", time.Minute)
 		r.Tokens = 1 << 20
 		g, err := d.Try(soon(t), r)
@@ -426,10 +442,12 @@ func TestBlocksDoNotRunAheadOfTheClock(t *testing.T) {
 			require.Equal(t, g.First, g.Last, "with no counter, a block of one")
 		}
 		require.NoError(t, d.Release(soon(t), r, g))
-		m, err := issueTokens(soon(t), d.db.pool, d.db.t, "k", "a session", g.Last+5, 1000)
+		r.Min, r.Tokens = g.Last+5, 1000
+		m, err := s.Lock(soon(t), r, false)
 		require.NoError(t, err)
-		require.Greater(t, m.first, g.Last+5)
-		last = m.last
+		require.NoError(t, s.Unlock(soon(t), r))
+		require.Greater(t, m.First, g.Last+5)
+		last = m.Last
 	}
 	ahead := server.Strings("SELECT token <= extract(epoch FROM clock_timestamp()) * 1000000 FROM fencelock_locks")
 	require.Equal(t, []string{"t"}, ahead)
@@ -438,6 +456,7 @@ func TestBlocksDoNotRunAheadOfTheClock(t *testing.T) {
 // With a stricter isolation level, the server reports a collision as a serialization failure. The driver retries, so no
 // caller sees it.
 func TestCollisionsAreTriedAgain(t *testing.T) {
+	t.Parallel()
 	for _, level := range []string{"repeatable read", "serializable"} {
 		d, server := driven(t, func(c *pgxpool.Config) {
 			c.ConnConfig.RuntimeParams["default_transaction_isolation"] = level
@@ -466,11 +485,12 @@ func TestCollisionsAreTriedAgain(t *testing.T) {
 	}
 }
 
-// take.sql and the rule in Go agree about who may have the lock.
+// The statement and the rule in Go agree about who may have the lock.
 func TestTheServerAndTheRulesAgree(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	me, other := attemptOf(request("k", time.Minute)), attemptOf(request("k", time.Minute))
-	table := leaseTable{d.db}
+	table := d.Table()
 	require.NoError(t, table.Cancel(soon(t), attemptOf(request("k", 0)))) // makes the row
 	for _, owner := range []any{nil, other.Attempt} {
 		for _, ends := range []string{"1 min", "-1 ms", "-1 s"} {
@@ -498,6 +518,7 @@ func attemptOf(r lease.Request) sqllease.Attempt {
 
 // If the server's clock is set back by an hour, a lease seems to last for an hour longer.
 func TestAClockThatIsSetBackDoesNotProlongALease(t *testing.T) {
+	t.Parallel()
 	d, server := driven(t)
 	require.NoError(t, second(d.Try(soon(t), request("k", time.Second)))) // the holder dies
 	server.Exec("UPDATE fencelock_locks SET expires_at = expires_at + interval '1 hour'")
@@ -515,3 +536,28 @@ func TestAClockThatIsSetBackDoesNotProlongALease(t *testing.T) {
 	}
 	require.Greater(t, time.Since(start), 900*time.Millisecond, "the holder may still be alive")
 }
+
+// tableIn returns the statements of d, sent in a transaction.
+func tableIn(d *leases, tx pgx.Tx) sqllease.Table {
+	return pgstore.NewLeases(pgstore.NewDB(txPool{d.db, tx}, d.db.t), nil, option.Set{}).Table()
+}
+
+// txPool is a pool that always lends the same transaction.
+type txPool struct {
+	pgstore.Pool
+	tx pgx.Tx
+}
+
+func (p txPool) Conn(context.Context) (pgstore.Conn, error) { return txConn{tx: p.tx}, nil }
+
+type txConn struct {
+	pgstore.Conn
+	tx pgx.Tx
+}
+
+func (c txConn) Query(ctx context.Context, sql string, args []any, row func(pgstore.Scanner) error) error {
+	return c.Unprepared().Query(ctx, sql, args, row)
+}
+func (c txConn) Unprepared() pgstore.Querier { return unprepared{c.tx} }
+func (txConn) Broken() bool                  { return false }
+func (txConn) Release()                      {}

@@ -1,17 +1,20 @@
 package pg
 
-import "time"
+import (
+	"time"
 
-// SetSlice sets how long a statement waits for a lock, and returns what undoes it.
-func SetSlice(d time.Duration) (undo func()) {
-	before := slice
-	slice = d
-	return func() { slice = before }
+	"github.com/fencelock/fencelock/internal/pgstore"
+)
+
+// WithSlice sets how long a statement of a new Locker with session locks waits for a lock.
+func WithSlice(l *Locker, d time.Duration) *Locker {
+	l.driver.(*sessions).db.slice = d
+	return l
 }
 
 // SetAdmitWait sets how long Admit waits for another transaction, and returns what undoes it.
 func SetAdmitWait(d time.Duration) (undo func()) {
-	before := admitWait
-	admitWait = d
-	return func() { admitWait = before }
+	before := pgstore.AdmitWait
+	pgstore.AdmitWait = d
+	return func() { pgstore.AdmitWait = before }
 }

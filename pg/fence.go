@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -29,22 +29,17 @@ import (
 // already read old data. Then run the transaction again.
 //
 // A Fence is not safe for concurrent use, because its transaction is not.
-type Fence struct {
-	tx     pgx.Tx
-	t      *tables
-	prefix string
-	strict bool
-}
+type Fence struct{ f pgstore.Fence }
 
 // NewFence returns a fence for the rest of tx. Admit fails after a savepoint, because a rollback to it would undo Admit but
 // not the transaction. So call Admit before any nested transaction, even one that is rolled back. Only the options
 // fencelock.Prefix, Schema and TablePrefix are allowed.
 func NewFence(tx pgx.Tx, opts ...fencelock.Option) (*Fence, error) {
-	t, set, err := inTx("NewFence", tx, opts, option.Prefix)
+	t, set, err := inTx("NewFence", tx, opts, option.ForNames)
 	if err != nil {
 		return nil, err
 	}
-	return &Fence{tx: tx, t: t, prefix: set.Prefix}, nil
+	return &Fence{pgstore.Fence{Tx: unprepared{tx}, Tables: t, Prefix: set.Prefix}}, nil
 }
 
 // Strict returns the same fence with strict writes: each Admit is a write, and
@@ -52,48 +47,13 @@ func NewFence(tx pgx.Tx, opts ...fencelock.Option) (*Fence, error) {
 // an increment.
 func (f *Fence) Strict() *Fence {
 	s := *f
-	s.strict = true
+	s.f.Strict = true
 	return &s
 }
 
-// admitWait is how long Admit waits for another transaction. The transaction of an earlier holder needs some time to
-// commit, but a process that was stopped between Admit and COMMIT would block all later holders.
-var admitWait = 10 * time.Second
-
-var errNested = errors.New("the transaction has a savepoint, and a rollback to it would undo this call but not the whole transaction; " +
-	"make this call in the outermost transaction, before any nested one (pgx keeps the savepoint of a nested transaction after its rollback)")
-
 // Admit claims name for t; see fencelock.Fence. After any error, roll the transaction back.
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
-	if err := lease.CheckName(name); err != nil {
-		return err
-	}
-	if err := sqlkit.CheckToken(name, t); err != nil {
-		return err
-	}
-	key := f.prefix + name
-	var top *bool
-	err := f.tx.QueryRow(ctx, f.t.sql("admit.sql"), pgx.QueryExecModeExec,
-		keyArg(key), sqlkit.Label(key), int64(t), f.strict, admitWait.Milliseconds()).Scan(&top, nil)
-	if err == nil && top == nil {
-		var want int64
-		err = f.tx.QueryRow(ctx, "SELECT greatest(claimed, CASE WHEN $2::boolean THEN written + 1 ELSE 0 END) FROM "+f.t.fences+
-			" WHERE key = $1::bytea", pgx.QueryExecModeExec, keyArg(key), f.strict).Scan(&want)
-		if err == nil {
-			return &fencelock.StaleError{Name: name, Have: t, Want: fencelock.Token(want)}
-		}
-	}
-	if code(err) == lockNotAvailable {
-		err = fmt.Errorf("another transaction has admitted a token and has not ended yet; its process may be paused or hang; "+
-			"to let the server end such transactions, set idle_in_transaction_session_timeout in the connection URL: %w", err)
-	}
-	if err == nil && !*top {
-		err = errNested
-	}
-	if err != nil {
-		return fmt.Errorf("fencelock: fence %q: %w", name, explain(err))
-	}
-	return nil
+	return f.f.Admit(ctx, name, t)
 }
 
 // ErrNoRow is what StaleOrMissing returns if there is no row.
@@ -112,16 +72,7 @@ func StaleOrMissing(ctx context.Context, tx pgx.Tx, name string, t fencelock.Tok
 	if isNil(tx) {
 		return fmt.Errorf("fencelock: pg.StaleOrMissing: %w", errNilTx)
 	}
-	var have *int64
-	switch err := tx.QueryRow(ctx, query, args...).Scan(&have); {
-	case errors.Is(err, pgx.ErrNoRows):
-		return fmt.Errorf("fencelock: %q: %w", name, ErrNoRow)
-	case err != nil:
-		return fmt.Errorf("fencelock: %q: %w", name, err)
-	case have == nil:
-		return fmt.Errorf("fencelock: %q: the fence token of the row is NULL, so no comparison can match it; declare the column NOT NULL DEFAULT 0", name)
-	}
-	return sqlkit.Classify(name, t, fencelock.Token(*have))
+	return pgstore.StaleOrMissing(ctx, defaultMode{tx}, name, t, query, args)
 }
 
 var errNilTx = errors.New("the transaction is nil; begin one with Begin")
@@ -132,16 +83,16 @@ func isNil(tx pgx.Tx) bool {
 }
 
 // inTx checks the arguments of what works in a transaction of the caller's.
-func inTx(what string, tx pgx.Tx, opts []fencelock.Option, fields option.Field) (*tables, option.Set, error) {
-	set, err := sqlkit.Only("pg", what, opts, fields, ownKeys...)
+func inTx(what string, tx pgx.Tx, opts []fencelock.Option, use option.Use) (*pgstore.Tables, option.Set, error) {
+	set, err := lease.Options("pg."+what, use, opts, pgstore.OptionKeys...)
 	if err != nil {
 		return nil, set, err
 	}
-	var t *tables
+	var t *pgstore.Tables
 	if isNil(tx) {
 		err = errNilTx
 	} else {
-		t, err = tablesOf(set)
+		t, err = pgstore.TablesOf(set)
 	}
 	if err != nil {
 		return nil, set, fmt.Errorf("fencelock: pg.%s: %w", what, err)

@@ -33,6 +33,7 @@ func admits(t *testing.T, pool *pgxpool.Pool, token fencelock.Token, strict bool
 }
 
 func TestStrictFenceAdmitsATokenOnce(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	wants := func(err error, want fencelock.Token) {
 		t.Helper()
@@ -54,6 +55,7 @@ func TestStrictFenceAdmitsATokenOnce(t *testing.T) {
 // The claim stands and falls with the transaction, and who comes later waits
 // for it.
 func TestAdmitLastsUntilTheTransactionEnds(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	require.NoError(t, admits(t, pool, 5, false))
@@ -99,6 +101,7 @@ func TestAdmitDoesNotWaitForeverForAnotherTransaction(t *testing.T) {
 }
 
 func TestFenceIsRefusedBelowASavepoint(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	tx := begin(t, pool)
 	nested, err := tx.Begin(long(t))
@@ -122,6 +125,7 @@ func TestFenceIsRefusedBelowASavepoint(t *testing.T) {
 // A transaction that read before somebody else's write is not admitted to write over
 // it.
 func TestAdmitAfterAStaleRead(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	_, err := pool.Exec(long(t), "CREATE TABLE account (balance int); INSERT INTO account VALUES (100)", pgx.QueryExecModeSimpleProtocol)
@@ -154,6 +158,7 @@ func TestAdmitAfterAStaleRead(t *testing.T) {
 }
 
 func TestStaleOrMissing(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	ctx := long(t)
 	_, err := pool.Exec(ctx, `CREATE TABLE item (id int PRIMARY KEY, fence_token bigint, open bool);
@@ -180,6 +185,7 @@ func TestStaleOrMissing(t *testing.T) {
 }
 
 func TestFenceNeedsATransaction(t *testing.T) {
+	t.Parallel()
 	for _, tx := range []pgx.Tx{nil, (*pgxpool.Tx)(nil)} {
 		_, err := pg.NewFence(tx)
 		require.ErrorContains(t, err, "nil")

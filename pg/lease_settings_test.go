@@ -20,6 +20,7 @@ import (
 
 // A role may have short time-outs. If a statement has to wait for a row for longer than that, it is sent again.
 func TestLeaseIgnoresTimeoutsOfTheRole(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	for _, setting := range []string{"lock_timeout", "statement_timeout"} {
 		l := open(t, connect(t, server.URL(), param(setting, "100")))
@@ -37,6 +38,7 @@ func TestLeaseIgnoresTimeoutsOfTheRole(t *testing.T) {
 
 // A connection of the pool may have ended while nobody used it.
 func TestLeaseSurvivesDeadConnectionsOfThePool(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL(), param("application_name", "the pool"))
 	l := open(t, pool)
@@ -66,6 +68,7 @@ func TestLeaseSurvivesDeadConnectionsOfThePool(t *testing.T) {
 
 // A pooler in transaction mode may be put between a running program and its server.
 func TestAPoolerMayBeAddedLater(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	bouncer := testserver.PgBouncer(t, server, "default_pool_size=5")
 	var added atomic.Bool
@@ -102,6 +105,7 @@ func TestAPoolerMayBeAddedLater(t *testing.T) {
 
 // Processes may die while they wait. They delay the others only once, however many they are.
 func TestDeadWaitersDelayTheOthersOnce(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	holder, waiter := open(t, connect(t, server.URL())), open(t, connect(t, server.URL()))
 	lock := acquire(t, holder, "n")
@@ -131,6 +135,7 @@ func TestDeadWaitersDelayTheOthersOnce(t *testing.T) {
 // Break ends a lock that a session holds, even if others have got tokens for the same name, or if the lock has been held
 // for so long that Prune could take its row for an old one.
 func TestBreakFindsTheSession(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	tokens, err := pg.NewTokens(pool)
@@ -168,6 +173,7 @@ func TestBreakFindsTheSession(t *testing.T) {
 
 // Others see who has a lock. With MinHold, the lock stays taken although its holder has released it and is gone.
 func TestHolderAndMinHold(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	other := open(t, connect(t, server.URL()))
 	const holder, hold = "web-3 importer[4121] ☕", 1500 * time.Millisecond

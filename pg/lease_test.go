@@ -25,6 +25,7 @@ import (
 // Tokens of locks and of both token sources share one counter for each name, so each token is
 // greater than the one before.
 func TestTokensRiseWhateverIsInterleaved(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	a, b := open(t, pool), open(t, pool)
 	row, err := pg.NewTokens(pool)
@@ -49,6 +50,7 @@ func TestTokensRiseWhateverIsInterleaved(t *testing.T) {
 // No lock is lost if the pool replaces its connections every second and others use up the
 // pool most of the time. Waiters keep no connection.
 func TestHeldWhilePoolIsBusy(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL(), func(c *pgxpool.Config) {
 		c.MaxConns, c.MaxConnLifetime = 2, time.Second
@@ -83,6 +85,7 @@ func TestHeldWhilePoolIsBusy(t *testing.T) {
 // PostgreSQL's hashtext gives the first two names the same number. Long names are neither
 // cut nor refused.
 func TestNamesThatShareAHashElsewhere(t *testing.T) {
+	t.Parallel()
 	l := open(t, connect(t, database(t).URL()))
 	long := strings.Repeat("x", 8000)
 	for _, name := range []string{"lock-10172", "lock-186036", long + "a", long + "b", strings.Repeat("y", 64), strings.Repeat("y", 65)} {
@@ -92,6 +95,7 @@ func TestNamesThatShareAHashElsewhere(t *testing.T) {
 
 // Locks work in each of pgx's modes of preparing and sending statements.
 func TestEveryExecMode(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	other := open(t, connect(t, server.URL()))
 	modes := []pgx.QueryExecMode{
@@ -151,6 +155,7 @@ func TestEveryExecMode(t *testing.T) {
 
 // Many connections create the rows of the same new names at the same time.
 func TestNewNamesAllAtOnce(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	var all sync.WaitGroup
 	for _, l := range []*pg.Locker{open(t, connect(t, server.URL())), open(t, connect(t, server.URL(), param("default_transaction_isolation", "serializable")))} {
@@ -174,6 +179,7 @@ func TestNewNamesAllAtOnce(t *testing.T) {
 
 // The session's time zone does not change when a lease expires.
 func TestTimeZonesDoNotMoveTheExpiry(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	names := map[string]*pg.Locker{}
 	for _, zone := range []string{"UTC", "+05:30", "Asia/Kolkata", "America/New_York", "-12"} {
@@ -207,6 +213,7 @@ const listeners = "SELECT pid FROM pg_stat_activity WHERE application_name = 'fe
 // A release notifies the process that has waited longest, and nobody else. The connection for that is replaced when it
 // breaks, and is closed when the Locker is idle. An idle_session_timeout of the role does not matter.
 func TestReleaseNotifiesTheFirstInTheQueue(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	onlyNotified := fencelock.Backoff(time.Minute, time.Minute) // without a notification, it would take half a minute
 	holder := open(t, connect(t, server.URL()), fencelock.TTL(time.Minute))
@@ -254,6 +261,7 @@ func TestReleaseNotifiesTheFirstInTheQueue(t *testing.T) {
 
 // The user's pool may have a function for notifications. They must reach the waiter all the same.
 func TestReleaseNotifiesAWaiterWhosePoolHasACallback(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	lock := acquire(t, open(t, connect(t, server.URL())), "n")
 	callback := func(c *pgxpool.Config) {
@@ -270,6 +278,7 @@ func TestReleaseNotifiesAWaiterWhosePoolHasACallback(t *testing.T) {
 
 // One statement and one commit for an acquire, and for a release.
 func TestCostOfACycle(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	var n atomic.Int64
 	l := open(t, connect(t, server.URL(), traced(&n)))
@@ -291,6 +300,7 @@ func TestCostOfACycle(t *testing.T) {
 }
 
 func TestTryAnyTakesAFreeOne(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	a, b := open(t, connect(t, server.URL())), open(t, connect(t, server.URL()))
 	names := []string{"1", "2", "3", "4"}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 const (
@@ -85,7 +87,8 @@ func (l *listener) Idle(ctx context.Context) error {
 // listen keeps a connection until Idle stops it, nobody waits any more, or there turns out to be a pooler.
 func (l *listener) listen(ctx context.Context, channel string, done chan<- struct{}) {
 	defer close(done)
-	for pause := redial; ; pause = min(2*pause, maxRedial) {
+	pauses := backoff.Backoff{Min: redial, Max: maxRedial}
+	for {
 		began := time.Now()
 		err := l.session(ctx, channel)
 		l.mu.Lock()
@@ -98,12 +101,9 @@ func (l *listener) listen(ctx context.Context, channel string, done chan<- struc
 		}
 		l.mu.Unlock()
 		if time.Since(began) > maxRedial {
-			pause = redial
+			pauses.Reset()
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		_ = pauses.Sleep(ctx) // if ctx has ended, the next round returns
 	}
 }
 
@@ -155,10 +155,11 @@ func (l *listener) connect(ctx context.Context, channel string) (*pgx.Conn, erro
 		err = errPooler
 	}
 	if err == nil {
-		_, err = c.Exec(ctx, "SET idle_session_timeout = 0") // this connection is idle most of the time
+		// This connection is idle most of the time.
+		err = exec(ctx, c, "SET idle_session_timeout = 0")
 	}
 	if err == nil {
-		_, err = c.Exec(ctx, "LISTEN "+channel)
+		err = exec(ctx, c, "LISTEN "+channel)
 	}
 	if err != nil {
 		hangUp(ctx, c)

@@ -2,61 +2,68 @@ package pg
 
 import (
 	"context"
+	_ "embed"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
+//go:embed schema.sql
+var schema pgstore.Statement
+
 // DDL returns the statements that create the tables, for people who run their own migrations. This is the text of schema.sql,
-// with other names if Schema or TablePrefix are given.
+// with other names if Schema or TablePrefix are given. For tables that exist already, see [Migrations].
 func DDL(opts ...fencelock.Option) (string, error) {
-	set, err := sqlkit.Only("pg", "DDL", opts, 0, ownKeys...)
+	t, err := tablesFor("DDL", opts)
 	if err != nil {
 		return "", err
 	}
-	t, err := tablesOf(set)
-	if err != nil {
-		return "", fmt.Errorf("fencelock: pg.DDL: %w", err)
-	}
-	return t.sql("schema.sql"), nil
+	return t.SQL(schema), nil
 }
 
-// Migrate creates the tables if they are missing. It may run at every start, and in many processes at the same time. If the
-// tables exist, it needs no right to create any. Of the options, Schema and TablePrefix are allowed.
+// Migrations returns the steps of [Migrate] as SQL, for people who run their own migrations. The
+// first element is step 1. Later versions only append steps. Run in order, they bring tables of any
+// earlier format up to date, or create them, and each can be repeated. Of the options, Schema and
+// TablePrefix are allowed. Give Schema if the tables are not in the first schema of the search_path.
+func Migrations(opts ...fencelock.Option) ([]string, error) {
+	t, err := tablesFor("Migrations", opts)
+	if err != nil {
+		return nil, err
+	}
+	return t.Migrations(), nil
+}
+
+func tablesFor(what string, opts []fencelock.Option) (*pgstore.Tables, error) {
+	set, err := lease.Options("pg."+what, option.ForTables, opts, pgstore.OptionKeys...)
+	if err != nil {
+		return nil, err
+	}
+	t, err := pgstore.TablesOf(set)
+	if err != nil {
+		return nil, fmt.Errorf("fencelock: pg.%s: %w", what, err)
+	}
+	return t, nil
+}
+
+// Migrate creates the tables that are missing, and brings those of an earlier format up to date with
+// all their rows. It does so in one transaction, so it may be interrupted. It may run at every start,
+// and in many processes at the same time. If the tables are up to date, it needs no right to create or
+// change any.
+//
+// A missing table is created in the schema of the others. If there are none on the search_path, all
+// are created in its first schema. Of the options, Schema and TablePrefix are allowed.
 func Migrate(ctx context.Context, pool *pgxpool.Pool, opts ...fencelock.Option) error {
-	db, _, err := open("Migrate", pool, opts, 0)
+	db, set, err := open("Migrate", pool, option.ForTables, opts, sqlkit.ReportKey)
 	if err != nil {
 		return err
 	}
-	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		// The timeouts of the role may be too short to wait for another process.
-		if _, err := tx.Exec(ctx, "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0"); err != nil {
-			return err
-		}
-		// Only one at a time, because CREATE TABLE IF NOT EXISTS fails if another process does the same at this moment.
-		number := sqlkit.KeyOf("fencelock: migrate").Int64()
-		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgx.QueryExecModeExec, number); err != nil {
-			return err
-		}
-		missing := false
-		err := tx.QueryRow(ctx, "SELECT bool_or(to_regclass(name) IS NULL) FROM unnest($1::text[]) AS name",
-			pgx.QueryExecModeExec, db.t.all).Scan(&missing)
-		if err != nil || !missing {
-			return err
-		}
-		_, err = tx.Exec(ctx, db.t.sql("schema.sql"), pgx.QueryExecModeSimpleProtocol)
-		return err
-	})
-	if code(err) == invalidSchema {
-		err = fmt.Errorf("the schema does not exist; create the schema first: %w", err)
-	} else {
-		err = explain(err)
-	}
-	if err != nil {
+	if err = db.Migrate(ctx, sqlkit.Reporter(set)); err != nil {
 		return fmt.Errorf("fencelock: pg.Migrate: %w", err)
 	}
 	return nil

@@ -21,6 +21,7 @@ import (
 )
 
 func TestNewRefusesWhatCannotWork(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	one := connect(t, server.URL(), func(c *pgxpool.Config) { c.MaxConns = 1 })
@@ -53,6 +54,7 @@ func TestNewRefusesWhatCannotWork(t *testing.T) {
 
 // Whoever forgot the tables, or connects to a standby, is told what to do.
 func TestErrorsSayWhatToDo(t *testing.T) {
+	t.Parallel()
 	bare := testserver.SharedPostgres(t).NewDatabase(t)
 	full := database(t)
 	for advice, pool := range map[string]*pgxpool.Pool{
@@ -84,6 +86,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 
 // Names that need quotes, in a schema off the search path.
 func TestOtherNamesOfTheTables(t *testing.T) {
+	t.Parallel()
 	server := testserver.SharedPostgres(t).NewDatabase(t)
 	pool := connect(t, server.URL())
 	_, err := pool.Exec(long(t), `CREATE SCHEMA "My ""odd"" schema; DROP"`)
@@ -121,6 +124,7 @@ func TestOtherNamesOfTheTables(t *testing.T) {
 }
 
 func TestMigrateAllAtOnce(t *testing.T) {
+	t.Parallel()
 	server := testserver.SharedPostgres(t).NewDatabase(t)
 	var all sync.WaitGroup
 	for range 8 {
@@ -141,6 +145,7 @@ func TestMigrateAllAtOnce(t *testing.T) {
 }
 
 func TestMigrateCreatesEveryMissingTable(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	const list = "SELECT tablename FROM pg_tables WHERE tablename LIKE 'fencelock%' ORDER BY 1"
 	tables := server.Strings(list)
@@ -153,6 +158,7 @@ func TestMigrateCreatesEveryMissingTable(t *testing.T) {
 }
 
 func TestMigrateWaitsForAnotherWhateverTheLockTimeoutIs(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	other := begin(t, connect(t, server.URL()))
 	_, err := other.Exec(long(t), "SELECT pg_advisory_xact_lock($1)", sqlkit.KeyOf("fencelock: migrate").Int64())
@@ -168,6 +174,7 @@ func TestMigrateWaitsForAnotherWhateverTheLockTimeoutIs(t *testing.T) {
 }
 
 func TestDDLIsTheSchemaFile(t *testing.T) {
+	t.Parallel()
 	text, err := os.ReadFile("schema.sql")
 	require.NoError(t, err)
 	ddl, err := pg.DDL()
@@ -185,6 +192,7 @@ func TestDDLIsTheSchemaFile(t *testing.T) {
 }
 
 func TestPruneTakesOnlyWhatIsOldAndFree(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	l := open(t, pool)
@@ -210,6 +218,7 @@ func TestPruneTakesOnlyWhatIsOldAndFree(t *testing.T) {
 
 // A statement_timeout that is too short for Prune would end every further try, too.
 func TestPruneReturnsATimeout(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	_, err := begin(t, connect(t, server.URL())).Exec(long(t), "LOCK TABLE fencelock_locks")
 	require.NoError(t, err)
@@ -220,6 +229,7 @@ func TestPruneReturnsATimeout(t *testing.T) {
 }
 
 func TestCloseReturnsAtOnceIfThePoolIsClosed(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	for style := range styles {
 		t.Run(style, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 // Between the two statements of NewOptimisticTokens, another source can issue a greater token, and a crash can make the
 // server forget that token.
 func TestOptimisticTokenIsGreaterThanOneThatACrashHasRemoved(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t, "fsync=on", "wal_writer_delay=10s") // so only a synchronous commit writes to the disk
 	pool, err := pgxpool.New(t.Context(), server.URL())
 	require.NoError(t, err)

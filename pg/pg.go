@@ -44,6 +44,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -57,15 +58,15 @@ type Locker struct {
 type lockDriver interface {
 	lease.Driver
 	lease.Inspector
-	// free returns the index of the first key that is free at the moment, or -1.
-	free(ctx context.Context, keys []string) (int, error)
+	// Free returns the index of the first key that is free at the moment, or -1.
+	Free(ctx context.Context, keys []string) (int, error)
 }
 
 // newLocker returns a Locker with the driver that make returns. what is the name of the constructor, for errors.
 func newLocker(
 	what string, pool *pgxpool.Pool, opts []fencelock.Option, make func(*database, *option.Set) (lockDriver, error),
 ) (*Locker, error) {
-	set, err := lease.Settings("pg", opts, ownKeys...)
+	set, err := lease.Options("pg."+what, option.ForLocker, opts, pgstore.OptionKeys...)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +103,7 @@ func (l *Locker) TryAny(ctx context.Context, names ...string) (fencelock.Lock, e
 		for i, name := range names {
 			keys[i] = l.engine.Key(name)
 		}
-		return l.driver.free(ctx, keys)
+		return l.driver.Free(ctx, keys)
 	}
 	return sqlkit.Any(ctx, names, free, func(ctx context.Context, name string) (fencelock.Lock, error) {
 		return l.engine.TryAcquire(ctx, name)

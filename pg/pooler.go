@@ -4,20 +4,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/session"
 )
 
-var errTransactionPooling = errors.New("the pool connects through a pooler, such as PgBouncer, that can use another server session for each " +
-	"transaction, but this kind of lock needs a session that stays the same; use NewLease or TxLock, " +
+var errTransactionPooling = errors.New("the pool connects through a pooler, such as PgBouncer or Pgpool-II, that can use another server session for each " +
+	"transaction or statement, but this kind of lock needs a session that stays the same; use NewLease or TxLock, " +
 	"connect to the server directly, or set pool_mode=session")
 
 // pooledBySession is for a connection c to a pooler. It returns the process of the server that serves c until c is closed, or
 // errTransactionPooling if the pooler may use another process for each transaction. To find out, a second connection begins
 // transactions. If the pooler assigns processes to transactions, the second connection gets the process of c, at once or, if the
 // pooler uses its processes in turn, in the second transaction. Or c gets another process.
+//
+// A busy pooler can pass this test by chance; settings.go has the second line of defence.
 //
 // If the second connection does not soon get a process, the error is errPoolerFull.
 func (d *database) pooledBySession(ctx context.Context, c *pgx.Conn) (pid int64, err error) {
@@ -43,7 +47,7 @@ func (d *database) pooledBySession(ctx context.Context, c *pgx.Conn) (pid int64,
 	}
 	defer hangUp(ctx, other)
 	for range 2 {
-		if _, err := other.Exec(ctx, "BEGIN", pgx.QueryExecModeExec); err != nil {
+		if err := exec(ctx, other, "BEGIN"); err != nil {
 			return 0, err
 		}
 		its, err := backend(ctx, other)
@@ -60,7 +64,7 @@ func (d *database) pooledBySession(ctx context.Context, c *pgx.Conn) (pid int64,
 		if after != before {
 			return 0, errTransactionPooling
 		}
-		if _, err := other.Exec(ctx, "COMMIT", pgx.QueryExecModeExec); err != nil {
+		if err := exec(ctx, other, "COMMIT"); err != nil {
 			return 0, err
 		}
 	}
@@ -69,18 +73,20 @@ func (d *database) pooledBySession(ctx context.Context, c *pgx.Conn) (pid int64,
 
 var errPoolerFull = errors.New("the pool connects through a pooler that has no free connection to the server; raise its default_pool_size")
 
-// retryIfPoolerIsFull calls connect until it returns something other than errPoolerFull. If several processes open a session at
-// the same time, each of them may have one connection to the server and wait for a second one. So connect gives up its
-// connection after a second, and the pauses have random lengths.
+// retryIfPoolerIsFull calls connect until it returns something other than errPoolerFull, but at most three times. If several
+// processes open a session at the same time, each of them may have one connection to the server and wait for a second one. So
+// connect gives up its connection after a second, and the pauses have random lengths.
 func retryIfPoolerIsFull(ctx context.Context, connect func() (*conn, error)) (*conn, error) {
-	for {
+	pauses := backoff.Backoff{Min: time.Second, Max: time.Second, Jitter: backoff.Full}
+	for left := 2; ; left-- {
 		c, err := connect()
 		if !errors.Is(err, errPoolerFull) {
 			return c, err
 		}
-		select {
-		case <-time.After(rand.N(time.Second)):
-		case <-ctx.Done():
+		if left == 0 {
+			return nil, fmt.Errorf("%w: %w", session.ErrBusy, err)
+		}
+		if pauses.Sleep(ctx) != nil {
 			return nil, fmt.Errorf("%w: %w", err, ctx.Err())
 		}
 	}

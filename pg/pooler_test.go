@@ -18,6 +18,7 @@ import (
 )
 
 func TestSessionStylesRefuseTransactionPooling(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	for _, size := range []string{"default_pool_size=1", "default_pool_size=20"} {
 		bouncer := testserver.PgBouncer(t, db, size)
@@ -39,6 +40,7 @@ func TestSessionStylesRefuseTransactionPooling(t *testing.T) {
 
 // With two processes in turn, the second connection gets the other one first.
 func TestSessionStylesRefuseTransactionPoolingInTurn(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	bouncer := testserver.PgBouncer(t, db, "server_round_robin=1")
 	pool := connect(t, bouncer.URL())
@@ -50,6 +52,7 @@ func TestSessionStylesRefuseTransactionPoolingInTurn(t *testing.T) {
 }
 
 func TestSessionStylesWorkWithSessionPooling(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	bouncer := testserver.PgBouncer(t, db, "pool_mode=session", "default_pool_size=50")
 	eachStyle(t, func(t *testing.T, style string) {
@@ -68,6 +71,7 @@ func TestSessionStylesWorkWithSessionPooling(t *testing.T) {
 // Each new session needs a second connection for a moment. Two processes that begin at the same time must not wait for each
 // other's.
 func TestSessionsCanBeginAtTheSameTimeBehindASmallPooler(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	bouncer := testserver.PgBouncer(t, db, "pool_mode=session", "default_pool_size=2")
 	var connected, all sync.WaitGroup
@@ -99,6 +103,7 @@ func TestSessionsCanBeginAtTheSameTimeBehindASmallPooler(t *testing.T) {
 
 // Somebody puts a pooler in front of the server while the Locker is in use.
 func TestSessionStylesNoticeAPoolerThatIsAddedLater(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	bouncer := testserver.PgBouncer(t, db, "default_pool_size=3")
 	eachStyle(t, func(t *testing.T, style string) {

@@ -4,17 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"time"
 
-	"github.com/jackc/pgx/v5"
+	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/pgstore"
 )
 
 // This file makes sessions wait for an advisory lock, in the order in which they came.
 //
 // PostgreSQL has a queue for each lock, but a statement that waits there holds a snapshot. CREATE INDEX CONCURRENTLY
 // waits until such a snapshot is released, on any table, and VACUUM cannot remove newer dead rows. So no statement
-// waits for longer than two slices. If all sessions waited for the lock itself, each new statement would join the queue
+// waits for longer than three slices. If all sessions waited for the lock itself, each new statement would join the queue
 // at its end, and after some slices the order would be random.
 //
 // PostgreSQL's own queue decides who gets the lock next. Tickets only limit how many sessions wait there at the same time.
@@ -24,56 +26,91 @@ import (
 // at worst. At least two sessions must wait for the lock. Otherwise a process that releases it and wants it again at once could
 // get it before the next one wakes up.
 //
-// A session that wants a shared lock waits for the ticket directly before its own. Otherwise the next four could get a lock
-// that is shared already whenever the statement of the writer before them ends. But an attempt that does not wait ignores the
-// tickets. If it comes just between two statements of a writer, it gets the shared lock before the writer. If that happens each
-// time, the writer waits forever.
+// A session that wants a shared lock must not get it between two statements of a writer, or the writer
+// might wait forever. So the tickets of writers are negative, and pg_locks shows which of them wait. A
+// reader is refused while there is one. It then waits for the tickets of all writers that it found when
+// it took its place, and ignores later ones. It also waits for the ticket directly before its own,
+// because earlier versions of this package have only positive tickets.
 //
 // The table fencelock_queues has the last five tickets for each lock. If a session gives up or dies, its ticket is free,
 // and the session four places behind it moves on early.
 
-// slice is how long a statement waits for one lock.
-var slice = 2 * time.Second
+// defaultSlice is how long a statement waits for one lock.
+const defaultSlice = 2 * time.Second
 
 // place is a place in the queue of an advisory lock. Tickets are advisory locks with two numbers. The first is the lower
 // half of the number of the lock that the session waits for, so that Status can count them.
 type place struct {
 	lock        int64
-	shared      bool  // the session wants a shared lock
-	own, before int32 // tickets
+	shared      bool   // the session wants a shared lock
+	own, before int32  // tickets
+	writers     string // for a shared lock, the tickets of the writers that go first, as an array literal
 }
 
+// waitingWriters returns the two numbers of each writer's ticket.
+const waitingWriters = `SELECT classid::bigint AS half, (objid::bigint - 4294967296)::int AS ticket FROM pg_locks
+	WHERE locktype = 'advisory' AND objsubid = 2 AND granted AND mode = 'ExclusiveLock'
+		AND objid::bigint >= 2147483648 AND database = ` + pgstore.ThisDatabase
+
+// takeTicket takes a ticket and puts it at the end of the queue. It returns the ticket to wait for, or
+// 0, and place.writers. It returns no row if another session has a ticket with this number, or if the
+// server process is not that of the session.
+//
+// $1 the advisory lock, $2 its lower half, $3 the ticket, $4 whether the lock is to be shared, $5 the
+// session
+const takeTicket = `
+INSERT INTO fencelock_queues AS q (lock, tickets)
+SELECT $1::bigint, ARRAY[0, 0, 0, 0, $3::int]
+WHERE CASE WHEN ` + processOwner + ` = $5::text THEN pg_try_advisory_lock($2::int, $3::int) END
+ON CONFLICT (lock) DO UPDATE SET tickets = q.tickets[2:5] || $3::int
+RETURNING tickets[CASE WHEN $4::boolean THEN 4 ELSE 1 END], CASE WHEN $4::boolean
+	THEN ARRAY(SELECT ticket FROM (` + waitingWriters + `) w WHERE half = $1::bigint & 4294967295)::text ELSE '{}' END`
+
 // queueUp takes a place at the end of the queue.
-func queueUp(ctx context.Context, c *pgx.Conn, t *tables, lock int64, shared bool) (place, error) {
-	distance := 4
-	if shared {
-		distance = 1
-	}
-	for {
-		p := place{lock: lock, shared: shared, own: rand.Int32()}
-		err := c.QueryRow(ctx, t.sql("queue.sql"), lock, int32(lock), p.own, distance).Scan(&p.before)
-		if !errors.Is(err, pgx.ErrNoRows) { // another session has a ticket with this number
+func (c *conn) queueUp(ctx context.Context, t *pgstore.Tables, lock int64, shared bool) (*place, error) {
+	for range 3 {
+		p := &place{lock: lock, shared: shared, own: 1 + rand.Int32N(math.MaxInt32)}
+		if !shared {
+			p.own = -p.own
+		}
+		args := []any{lock, int64(int32(lock)), int64(p.own), shared, c.name}
+		if err := pgstore.QueryRow(ctx, c, t.SQL(takeTicket), args, &p.before, &p.writers); !errors.Is(err, pgstore.ErrNoRows) {
 			return p, err
 		}
 	}
+	return nil, errTransactionPooling // three random tickets are not all taken
 }
 
-// wait returns when the session has got the lock, or after two slices at the latest. The caller finds out by trying to
-// take the lock. The session may then have it twice.
-func (p place) wait(ctx context.Context, c *pgx.Conn) error {
-	function := "pg_advisory_lock"
+// movedCode is the SQLSTATE with which a wait refuses to run in another server process.
+const movedCode = "FL001"
+
+// wait reports whether the session has got the lock. It returns after three slices at the latest. The
+// session may have the lock even if the time was over; the next wait then returns at once.
+func (c *conn) wait(ctx context.Context, p *place) (got bool, err error) {
+	half, ms := int32(p.lock), c.db.slice.Milliseconds()
+	function, forWriters := "pg_advisory_lock", ""
 	if p.shared {
 		function = "pg_advisory_lock_shared"
+		// All these waits together get one slice.
+		forWriters = fmt.Sprintf(`PERFORM set_config('lock_timeout',
+			greatest(1, %d - (1000 * date_part('epoch', clock_timestamp() - statement_timestamp()))::bigint)::text, true),
+		pg_advisory_lock_shared('%d', ticket) FROM unnest('%s'::int[]) AS ticket;`, ms, half, p.writers)
 	}
 	// The functions are called in this order. The block catches the time-out, which would otherwise write an error to the
 	// server's log after each slice.
-	_, err := c.PgConn().Exec(ctx, fmt.Sprintf(`DO $$ BEGIN
+	results, err := c.c.PgConn().Exec(ctx, fmt.Sprintf(`DO $$ BEGIN
+	IF %s <> '%s' THEN RAISE SQLSTATE '%s'; END IF;
+	%s
 	PERFORM set_config('lock_timeout', '%d', true), pg_advisory_lock_shared('%d', '%d'), %s('%d'),
-		pg_advisory_unlock('%[2]d', '%[6]d');
+		pg_advisory_unlock('%[6]d', '%[10]d'), set_config('fencelock.granted', 'yes', true);
 EXCEPTION WHEN lock_not_available THEN NULL;
-END $$`, slice.Milliseconds(), int32(p.lock), p.before, function, p.lock, p.own)).ReadAll()
-	if code(err) == queryCanceled {
-		return nil // by an operator, with pg_cancel_backend: wait again
+END $$;
+SELECT WHERE current_setting('fencelock.granted', true) = 'yes'`, processOwner, c.name, movedCode, forWriters, ms, half, p.before, function, p.lock, p.own)).ReadAll()
+	switch pgstore.Code(err) {
+	case pgstore.QueryCanceled: // by an operator, with pg_cancel_backend: wait again
+		return false, backoff.Sleep(ctx, 10*time.Millisecond)
+	case movedCode:
+		return false, errTransactionPooling
 	}
-	return err
+	return err == nil && len(results[len(results)-1].Rows) == 1, err
 }

@@ -2,12 +2,16 @@ package pg
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -22,37 +26,49 @@ func NewRow(pool *pgxpool.Pool, opts ...fencelock.Option) (*Locker, error) {
 	return newSessions(rowLock, pool, opts)
 }
 
+// lockRowScript creates the row if it is missing, and locks it in a transaction that stays open. It is
+// for the simple protocol, which leaves no portal. The snapshot of a portal would keep CREATE INDEX
+// CONCURRENTLY waiting as long as the lock is held. {key} and {label} are hexadecimal.
+const lockRowScript = `
+BEGIN; SET LOCAL lock_timeout = '2s';
+INSERT INTO fencelock_rows (key, name) SELECT decode('{key}', 'hex'), convert_from(decode('{label}', 'hex'), 'UTF8')
+WHERE NOT EXISTS (SELECT FROM fencelock_rows WHERE key = decode('{key}', 'hex')) AND ` + pgstore.Lazily + `
+ON CONFLICT (key) DO NOTHING;
+COMMIT;
+BEGIN; SET LOCAL lock_timeout = '2s';
+SELECT FROM fencelock_rows WHERE key = decode('{key}', 'hex') FOR UPDATE`
+
+var errRowDeleted = errors.New("the row of this lock in the table fencelock_rows disappears as soon as it is created; find out who deletes it")
+
 // lockRow locks the row of a key after the session has got the advisory lock, which decides about the order and excludes
 // other Lockers. So only another program can have the row. It returns when the last request was sent.
-func (s *lockSession) lockRow(ctx context.Context, key string, wait bool) (sent time.Time, err error) {
-	id := sqlkit.KeyOf(key)
-	script := "BEGIN; SET LOCAL lock_timeout = '2s'; SELECT FROM " + s.db.t.rows + " WHERE key = '\\x" + id.Hex() + "' FOR UPDATE"
+func (s *lockSession) lockRow(ctx context.Context, t *pgstore.Tables, key string, wait bool) (sent time.Time, err error) {
+	literals := strings.NewReplacer("'{key}'", "'"+pgstore.HexKey(key)+"'", "'{label}'", "'"+hex.EncodeToString([]byte(sqlkit.Label(key)))+"'")
+	script := literals.Replace(t.SQL(lockRowScript))
 	if !wait {
 		script += " NOWAIT"
 	}
-	for {
+	once := func() error {
+		if failure := rollback(ctx, s.c); failure != nil {
+			return failure
+		}
 		sent = time.Now()
-		// The simple protocol leaves no portal. Its snapshot would keep CREATE INDEX CONCURRENTLY waiting as long as
-		// the lock is held.
-		results, err := s.c.PgConn().Exec(ctx, script).ReadAll()
-		if err == nil && len(results[len(results)-1].Rows) == 1 {
-			return sent, nil
+		results, failure := s.c.PgConn().Exec(ctx, script).ReadAll()
+		if failure == nil && len(results[len(results)-1].Rows) != 1 {
+			return errRowDeleted // by Prune, for example
 		}
-		missing := err == nil
-		if c := code(err); !missing && c != lockNotAvailable && c != queryCanceled {
-			return sent, explain(err)
-		}
-		if err := rollback(ctx, s.c); err != nil {
+		return failure
+	}
+	for {
+		err = sqlkit.Retry(ctx, func(err error) bool { return errors.Is(err, errRowDeleted) }, once)
+		if !pgstore.IsTimeout(err) {
 			return sent, err
 		}
-		if missing {
-			_, err = s.c.Exec(ctx, "INSERT INTO "+s.db.t.rows+" (key, name) VALUES ($1, $2) ON CONFLICT (key) DO NOTHING",
-				id[:], sqlkit.Label(key))
-			if err != nil {
-				return sent, explain(err)
-			}
-		} else if !wait {
+		if !wait {
 			return sent, &fencelock.HeldError{}
+		}
+		if err = backoff.Sleep(ctx, 10*time.Millisecond); err != nil {
+			return sent, err
 		}
 	}
 }

@@ -24,13 +24,17 @@ func TestConformanceAdvisory(t *testing.T) { sessionConformance(t, "advisory") }
 func TestConformanceRow(t *testing.T)      { sessionConformance(t, "row") }
 
 func sessionConformance(t *testing.T, style string) {
+	t.Parallel()
 	if testing.Short() {
-		t.Skip("long: make test-long runs it")
+		t.Skip("long: make test-long runs it; TestSetUps runs the core of the suite")
 	}
 	server := testserver.StartPostgres(t, "max_connections=1500")
 	migrate(t, server)
 	b := suite(server, style, server.Addr(), server.URL())
 	b.FixedTTL, b.Session, b.Queues = true, true, style == "advisory"
+	if style == "advisory" {
+		b.Features |= locktest.Shared
+	}
 	b.Residue = func(testing.TB) []string { return sessionResidue(server) }
 	b.Delete = func(t testing.TB, name string) { terminate(t, server, style, "fencelock/"+name) }
 	b.Stick = func(t testing.TB, name string) func() { return stop(t, server, style, "fencelock/"+name) }
@@ -50,6 +54,7 @@ func holder(t testing.TB, server *testserver.Postgres, style, key string) int {
 	t.Helper()
 	sql := map[string]string{
 		"advisory": `SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND granted
+			AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 			AND (classid::bigint << 32) | objid::bigint = ('x' || encode(substr($1::bytea, 1, 8), 'hex'))::bit(64)::bigint`,
 		"row": `SELECT pid FROM pg_locks JOIN fencelock_rows ON transactionid = xmax
 			WHERE key = $1 AND locktype = 'transactionid' AND granted`,

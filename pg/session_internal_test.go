@@ -11,6 +11,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -22,9 +23,7 @@ func prepared(t *testing.T) (*database, *testserver.Postgres) {
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	require.NoError(t, Migrate(t.Context(), pool))
-	set, err := lease.Settings("pg", nil)
-	require.NoError(t, err)
-	d, err := openDatabase(pool, set)
+	d, err := openDatabase(pool, option.Set{})
 	require.NoError(t, err)
 	return d, s
 }
@@ -54,6 +53,7 @@ func locksOf(server *testserver.Postgres, s *lockSession) []string {
 
 // A session that has waited takes its lock twice, and the lock of its place in the queue. A release leaves nothing of it.
 func TestNothingIsLeftOfALockThatWasWaitedFor(t *testing.T) {
+	t.Parallel()
 	d, server := prepared(t)
 	for _, m := range methods {
 		holder, waiter := d.session(t, m), d.session(t, m)
@@ -72,6 +72,7 @@ func TestNothingIsLeftOfALockThatWasWaitedFor(t *testing.T) {
 
 // A MinToken that is refused is known only when the lock has been taken.
 func TestLockIsGivenBackIfItsTokensAreRefused(t *testing.T) {
+	t.Parallel()
 	d, server := prepared(t)
 	for _, m := range methods {
 		s := d.session(t, m)
@@ -88,6 +89,7 @@ func TestLockIsGivenBackIfItsTokensAreRefused(t *testing.T) {
 
 // What may still have a lock is ended at the server, whatever the network does.
 func TestCloseEndsASessionThatTheServerBelievesIn(t *testing.T) {
+	t.Parallel()
 	d, server := prepared(t)
 	for _, m := range methods {
 		p := testserver.NewProxy(t, server.Addr())
@@ -110,6 +112,7 @@ func TestCloseEndsASessionThatTheServerBelievesIn(t *testing.T) {
 // The server may stop answering at any moment, also while a new session gets its
 // settings.
 func TestNewSessionObeysItsContext(t *testing.T) {
+	t.Parallel()
 	d, server := prepared(t)
 	p := testserver.NewProxy(t, server.Addr())
 	config, err := pgxpool.ParseConfig(server.Via(p.Addr()))
@@ -130,6 +133,7 @@ func TestNewSessionObeysItsContext(t *testing.T) {
 }
 
 func TestCloseMakesAWaitReturn(t *testing.T) {
+	t.Parallel()
 	d, _ := prepared(t)
 	for _, m := range methods {
 		holder, waiter := d.session(t, m), d.session(t, m)
@@ -151,8 +155,9 @@ func TestCloseMakesAWaitReturn(t *testing.T) {
 // While a writer waits, its statement ends now and then. Those who want to share the lock must not get it at that moment, or
 // the writer might wait forever.
 func TestSharedLocksWaitForTheWriterBeforeThem(t *testing.T) {
-	t.Cleanup(SetSlice(50 * time.Millisecond))
+	t.Parallel()
 	d, server := prepared(t)
+	d.slice = 50 * time.Millisecond
 	early, writer, reader := d.session(t, advisoryLock), d.session(t, advisoryLock), d.session(t, advisoryLock)
 	r := asked()
 	r.Shared = true
@@ -160,16 +165,16 @@ func TestSharedLocksWaitForTheWriterBeforeThem(t *testing.T) {
 	require.NoError(t, err)
 	number := advisoryLock.number(r.Key)
 	require.NoError(t, writer.do(t.Context(), func(ctx context.Context) error {
-		_, err := queueUp(ctx, writer.c, d.t, number, false) // and no statement waits
+		_, err := writer.queueUp(ctx, d.t, number, false) // and no statement waits
 		return err
 	}))
-	var p place
+	var p *place
 	wait := func() (locks []string) {
-		require.NoError(t, reader.do(t.Context(), func(ctx context.Context) error { return p.wait(ctx, reader.c) }))
+		require.NoError(t, reader.do(t.Context(), func(ctx context.Context) error { return second(reader.wait(ctx, p)) }))
 		return server.Strings("SELECT mode FROM pg_locks WHERE pid = $1 AND locktype = 'advisory' AND objsubid = 1", reader.pid)
 	}
 	require.NoError(t, reader.do(t.Context(), func(ctx context.Context) error {
-		p, err = queueUp(ctx, reader.c, d.t, number, true)
+		p, err = reader.queueUp(ctx, d.t, number, true)
 		return err
 	}))
 	require.Empty(t, wait())
@@ -179,11 +184,12 @@ func TestSharedLocksWaitForTheWriterBeforeThem(t *testing.T) {
 
 // A session can get the lock between two statements with which it waits. It then keeps its ticket, but it does not wait any more.
 func TestAHolderWithATicketIsNoWaiter(t *testing.T) {
+	t.Parallel()
 	d, _ := prepared(t)
 	holder, waiter := d.session(t, advisoryLock), d.session(t, advisoryLock)
 	for _, s := range []*lockSession{holder, waiter} {
 		require.NoError(t, s.do(t.Context(), func(ctx context.Context) error {
-			_, err := queueUp(ctx, s.c, d.t, advisoryLock.number("k"), false)
+			_, err := s.queueUp(ctx, d.t, advisoryLock.number("k"), false)
 			return err
 		}))
 	}
@@ -197,6 +203,7 @@ func TestAHolderWithATicketIsNoWaiter(t *testing.T) {
 
 // Sessions are watched between commands, and commands need not wait for that.
 func TestWatchedSessionServesAtOnce(t *testing.T) {
+	t.Parallel()
 	d, server := prepared(t)
 	s := d.session(t, advisoryLock)
 	for range 50 {

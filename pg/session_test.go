@@ -40,6 +40,7 @@ func lost(t testing.TB, lock fencelock.Lock, within time.Duration) {
 
 // Within a second; the TTL of a minute does not tell.
 func TestHolderIsToldOfATerminatedSession(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		l, other := locker(t, style, connect(t, db.URL()), fencelock.TTL(time.Minute)), locker(t, style, connect(t, db.URL()))
@@ -63,6 +64,7 @@ func TestHolderIsToldOfATerminatedSession(t *testing.T) {
 }
 
 func TestHolderIsToldOfAClosedConnection(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		p := testserver.NewProxy(t, db.Addr())
@@ -80,6 +82,7 @@ func TestHolderIsToldOfAClosedConnection(t *testing.T) {
 }
 
 func TestHoldersAreToldOfACrashedServer(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t, "fsync=on")
 	migrate(t, server)
 	tokens, locks, lockers := map[string]fencelock.Token{}, map[string]fencelock.Lock{}, map[string]*pg.Locker{}
@@ -104,6 +107,7 @@ func TestHoldersAreToldOfACrashedServer(t *testing.T) {
 
 // A server whose client has fallen silent has nobody who tells it so.
 func TestServerEndsASilentSessionAfterTheTTL(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		p := testserver.NewProxy(t, db.Addr())
@@ -124,6 +128,7 @@ func TestServerEndsASilentSessionAfterTheTTL(t *testing.T) {
 
 // The pool's limits on connections are not for those that hold.
 func TestPoolLifetimeDoesNotEndAHold(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		pool := connect(t, db.URL(), func(c *pgxpool.Config) {
@@ -141,6 +146,7 @@ func TestPoolLifetimeDoesNotEndAHold(t *testing.T) {
 }
 
 func TestHoldIsRenewedAndReleasedWhileThePoolIsUsedUp(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		pool := connect(t, db.URL(), func(c *pgxpool.Config) { c.MaxConns = 2 })
@@ -160,6 +166,7 @@ func TestHoldIsRenewedAndReleasedWhileThePoolIsUsedUp(t *testing.T) {
 }
 
 func TestDefaultIsolationOfTheDatabaseDoesNotMatter(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		for _, level := range []string{"repeatable read", "serializable"} {
 			db := database(t)
@@ -192,6 +199,7 @@ func TestDefaultIsolationOfTheDatabaseDoesNotMatter(t *testing.T) {
 
 // These two are one under hashtext.
 func TestNamesWithOneShortHashAreTwoLocks(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		l := locker(t, style, connect(t, database(t).URL()), fencelock.Prefix(""))
 		release(t, acquire(t, l, "lock-10172"))
@@ -202,6 +210,7 @@ func TestNamesWithOneShortHashAreTwoLocks(t *testing.T) {
 }
 
 func TestCancelledWaiterDoesNotGetTheLockLater(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		l, waiter := locker(t, style, connect(t, db.URL())), locker(t, style, connect(t, db.URL()))
@@ -234,7 +243,7 @@ func waiting(t testing.TB, l *pg.Locker, name string, n int) {
 }
 
 func TestWaitersAreServedInTheOrderTheyCame(t *testing.T) {
-	t.Cleanup(pg.SetSlice(20 * time.Second)) // a new statement may lose some places, and a busy machine takes seconds to start them all
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		first := locker(t, style, connect(t, db.URL()))
@@ -242,7 +251,8 @@ func TestWaitersAreServedInTheOrderTheyCame(t *testing.T) {
 		const n = 5
 		order := make(chan int, n)
 		for i := range n {
-			l := locker(t, style, connect(t, db.URL()))
+			// A new statement may lose some places, and a busy machine takes seconds to start them all.
+			l := pg.WithSlice(locker(t, style, connect(t, db.URL())), 20*time.Second)
 			go func() {
 				lock, err := l.Acquire(long(t), "a")
 				if err != nil {
@@ -263,6 +273,7 @@ func TestWaitersAreServedInTheOrderTheyCame(t *testing.T) {
 }
 
 func TestStatusShowsHolderAndWaiters(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		l := locker(t, style, connect(t, database(t).URL()), fencelock.Holder("us"))
 		s, err := l.Status(long(t), "a")
@@ -284,6 +295,7 @@ func TestStatusShowsHolderAndWaiters(t *testing.T) {
 
 // A standby does not show the locks of its primary, so it must not say that they are free.
 func TestStatusAndBreakNeedThePrimary(t *testing.T) {
+	t.Parallel()
 	pair := testserver.PostgresPair(t)
 	migrate(t, pair.Primary)
 	eachStyle(t, func(t *testing.T, style string) {
@@ -298,6 +310,7 @@ func TestStatusAndBreakNeedThePrimary(t *testing.T) {
 }
 
 func TestTryAnyTakesWhatIsFree(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		a, b := locker(t, style, connect(t, db.URL())), locker(t, style, connect(t, db.URL()))
@@ -324,6 +337,7 @@ func TestTryAnyTakesWhatIsFree(t *testing.T) {
 
 // Prune may remove a row at any time at which nobody has locked it.
 func TestPrunedRowIsMadeAgain(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	pool := connect(t, db.URL())
 	stop := make(chan struct{})
@@ -366,6 +380,7 @@ func TestPrunedRowIsMadeAgain(t *testing.T) {
 }
 
 func TestTTLOfASessionIsForNewOnly(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		l := locker(t, style, connect(t, database(t).URL()))
 		_, err := l.Acquire(long(t), "a", fencelock.TTL(time.Minute))
@@ -375,6 +390,7 @@ func TestTTLOfASessionIsForNewOnly(t *testing.T) {
 
 // A role may have time-outs that are shorter than a wait for a lock.
 func TestTimeoutsOfTheRoleDoNotMatter(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		short := func(c *pgxpool.Config) {

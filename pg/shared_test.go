@@ -34,6 +34,7 @@ func shareByHand(t testing.TB, server *testserver.Postgres, key string) *pgx.Con
 
 // After a crash, the server may have forgotten who had the lock after the last shared ones. A fence may have seen that token.
 func TestSharedTokenDoesNotComeBackAfterACrash(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t)
 	migrate(t, server)
 	l := locker(t, "advisory", connect(t, server.URL()))
@@ -50,6 +51,7 @@ func TestSharedTokenDoesNotComeBackAfterACrash(t *testing.T) {
 
 // Sessions that begin to share a lock at the same time find out one after the other which token they have.
 func TestSharedLocksThatBeginTogetherHaveOneToken(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	l := locker(t, "advisory", connect(t, db.URL()))
 	last := cycle(t, l, "a")
@@ -84,6 +86,7 @@ func TestSharedLocksThatBeginTogetherHaveOneToken(t *testing.T) {
 
 // Other programs may share the advisory lock, and a TxLock excludes those who share it.
 func TestSharedLocksAndOthers(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	pool := connect(t, db.URL())
 	l := locker(t, "advisory", pool, fencelock.Holder("us"))
@@ -105,6 +108,7 @@ func TestSharedLocksAndOthers(t *testing.T) {
 
 // Those who share a lock for longer than a week may never need a new token.
 func TestPruneLeavesSharedLocksAlone(t *testing.T) {
+	t.Parallel()
 	db := database(t)
 	pool := connect(t, db.URL())
 	l := locker(t, "advisory", pool)

@@ -2,11 +2,11 @@ package pg_test
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -15,6 +15,7 @@ import (
 
 // A waiter's statement keeps CREATE INDEX CONCURRENTLY waiting, on any table.
 func TestWaitersDoNotHoldUpTheDatabase(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		pool := connect(t, db.URL())
@@ -43,12 +44,12 @@ func TestWaitersDoNotHoldUpTheDatabase(t *testing.T) {
 
 // A wait that times out at the moment of the grant keeps nothing.
 func TestNothingIsKeptWhenSlicesEnd(t *testing.T) {
-	t.Cleanup(pg.SetSlice(5 * time.Millisecond))
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		var all sync.WaitGroup
 		for range 6 {
-			l := locker(t, style, connect(t, db.URL()), fencelock.Passes(0))
+			l := pg.WithSlice(locker(t, style, connect(t, db.URL()), fencelock.Passes(0)), 5*time.Millisecond)
 			all.Go(func() {
 				for range 20 {
 					lock, err := l.Acquire(long(t), "a")
@@ -74,6 +75,7 @@ func TestNothingIsKeptWhenSlicesEnd(t *testing.T) {
 
 // An operator's pg_cancel_backend ends a statement, not the wait.
 func TestCancelledStatementIsRepeated(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		l := locker(t, style, connect(t, db.URL()))
@@ -97,61 +99,40 @@ func TestCancelledStatementIsRepeated(t *testing.T) {
 	})
 }
 
-// Each statement waits only for a short time, but the next one keeps the place in the queue.
-func TestLongWaitsAreFair(t *testing.T) {
+// Each statement waits only for a short time, but the next one keeps the place in the queue. Only the
+// four sessions at its head can change places. So the one at index i needs the ticket of i-4, whose
+// owner has had the lock by then.
+func TestLongWaitsKeepTheirPlace(t *testing.T) {
+	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
-		// The four sessions at the head of the queue keep their order only if all of them get the lock within one slice. If the
-		// machine is too slow for that, the test goes on with a longer slice, which is still shorter than the real one.
-		const shortest, longest = 200 * time.Millisecond, 800 * time.Millisecond
-		for slice, again := shortest, true; again; slice *= 2 {
-			again = false
-			t.Run(slice.String(), func(t *testing.T) {
-				locks, perLock := takeTurns(t, style, slice)
-				t.Log(locks, perLock)
-				fair, tooSlow := slices.Max(locks) <= 2*slices.Min(locks), 8*perLock > slice
-				again = !fair && tooSlow && slice < longest
-				require.True(t, fair || again, "locks of each process: %v", locks)
+		db := database(t)
+		const processes, slice = 12, 100 * time.Millisecond
+		first := locker(t, style, connect(t, db.URL()))
+		start := acquire(t, first, "a")
+		order := make(chan int, processes)
+		var all sync.WaitGroup
+		for i := range processes {
+			l := pg.WithSlice(locker(t, style, connect(t, db.URL())), slice)
+			all.Go(func() {
+				lock, err := l.Acquire(long(t), "a")
+				if !assert.NoError(t, err) {
+					return
+				}
+				order <- i
+				time.Sleep(slice / 2) // so that most wait for several slices
+				assert.NoError(t, lock.Release(long(t)))
 			})
+			waiting(t, first, "a", i+1)
+		}
+		release(t, start)
+		all.Wait()
+		close(order)
+		var served []int
+		for i := range order {
+			if i >= 4 {
+				require.Contains(t, served, i-4, "%d has overtaken it", i)
+			}
+			served = append(served, i)
 		}
 	})
-}
-
-// takeTurns lets many processes compete for one lock. It returns how often each got it, and the mean time from one grant to the next.
-func takeTurns(t *testing.T, style string, slice time.Duration) (locks []int, perLock time.Duration) {
-	t.Cleanup(pg.SetSlice(slice))
-	db := database(t)
-	const processes, rounds = 24, 5
-	ctx, cancel := context.WithCancel(long(t))
-	defer cancel()
-	var all sync.WaitGroup
-	var mu sync.Mutex
-	locks, total := make([]int, processes), 0
-	first := locker(t, style, connect(t, db.URL()))
-	start := acquire(t, first, "a")
-	for i := range processes {
-		l := locker(t, style, connect(t, db.URL()), fencelock.Passes(0))
-		all.Go(func() {
-			for {
-				lock, err := l.Acquire(ctx, "a")
-				if err != nil {
-					return // the others have finished
-				}
-				mu.Lock()
-				locks[i]++
-				if total++; total == processes*rounds {
-					cancel()
-				}
-				mu.Unlock()
-				<-time.After(slice / 13) // all of them are longer than a statement waits
-				if err := lock.Release(context.WithoutCancel(ctx)); err != nil {
-					t.Error(err)
-				}
-			}
-		})
-	}
-	waiting(t, first, "a", processes)
-	began := time.Now()
-	release(t, start)
-	all.Wait()
-	return locks, time.Since(began) / time.Duration(total)
 }

@@ -5,10 +5,9 @@ import (
 	"errors"
 	"math"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -50,6 +49,9 @@ import (
 // wait for the disk. A lease does not look at the epoch: if a name was used for an advisory or row lock before the crash
 // and for a lease after it, the tokens rise only if the clock has not gone back.
 //
+// Aurora keeps unlogged tables through a crash, according to its manual. The epoch does not end there, so tokens rise only if
+// the clock has not gone back.
+//
 // If an operator cancels a commit that waits for a synchronous standby, PostgreSQL reports success. For that commit, the
 // standby is as good as an asynchronous one.
 //
@@ -57,86 +59,108 @@ import (
 // clock has not gone back. A primary that was cut off from its promoted standby may issue lower tokens for two more
 // seconds, until they reach its bound.
 
-// tokenStatements are the statements of this file, with the default names of the tables. The number 86400000001 in them means
-// that MinToken may be at most a day ahead of the server, in microseconds. The least token is MinToken + 1.
-var tokenStatements = map[string]string{
-	// $1 key, $2 least token, $3 how many tokens, $4 the session that they are for or '', $5 an advisory lock that must
-	// be free, or null, $6 the description of the process. Returns the tokens and whether the bound should be raised soon,
-	// or no row: then "create missing rows and try lock" is next. Tokens for others do not change the columns that describe
-	// the session that has the lock.
-	"take tokens": `
-UPDATE fencelock_locks AS l SET
-	token = greatest(l.token + 1, e.start, $2::bigint, n.now),
-	first_token = CASE WHEN $4::text = '' THEN l.first_token ELSE greatest(l.token + 1, e.start, $2, n.now - $3::bigint + 1) END,
-	session = CASE WHEN $4 = '' THEN l.session ELSE $4 END,
-	session_holder = CASE WHEN $4 = '' THEN l.session_holder ELSE $6::text END
-FROM fencelock_epoch e, (SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint AS now) n
-WHERE l.key = $1::bytea AND $2 - 86400000001 <= greatest(l.token, n.now)
-	AND coalesce(pg_try_advisory_lock($5::bigint), true)
-RETURNING CASE WHEN $4 = '' THEN l.token ELSE l.first_token END, l.token, greatest(n.now, e.start) + 1000000 >= e.bound,
-	CASE WHEN l.token < e.bound THEN set_config('synchronous_commit', 'off', true)
-		WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END`,
+// verdict is what a statement that issues tokens has decided.
+type verdict string
 
-	// The same for a shared lock, where $3 is 1. The last token is only used again if somebody else still shares the lock.
-	// Otherwise this session could also have the lock alone, and that is how it finds out.
-	"take shared token": `
-UPDATE fencelock_locks AS l SET
-	(token, shared, first_token) = (SELECT t, t, t FROM (SELECT CASE
-		WHEN l.shared = l.token AND l.token >= greatest(e.start, $2::bigint - 1)
-			AND NOT CASE WHEN pg_try_advisory_lock($5::bigint) THEN pg_advisory_unlock($5) ELSE false END
-		THEN l.token
-		ELSE greatest(l.token + 1, e.start, $2, n.now - $3::bigint + 1) END AS t) s),
-	session = $4::text,
-	session_holder = $6::text
-FROM fencelock_epoch e, (SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint AS now) n
-WHERE l.key = $1::bytea AND $2 - 86400000001 <= greatest(l.token, n.now) AND pg_try_advisory_lock_shared($5)
-RETURNING l.token, l.token, greatest(n.now, e.start) + 1000000 >= e.bound,
-	CASE WHEN l.token < e.bound THEN set_config('synchronous_commit', 'off', true)
-		WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END`,
-
-	// $1 key, $2 label, $3 least token, $4 the advisory lock or null, $5 whether it is to be shared. Creates what is missing,
-	// and returns whether the session has got the lock, and how far the server is: its counter or its clock.
-	"create missing rows and try lock": `
-WITH seen AS MATERIALIZED (
-	SELECT coalesce(CASE WHEN $5::boolean THEN pg_try_advisory_lock_shared($4::bigint)
-			ELSE pg_try_advisory_lock($4) END, true) AS free, greatest(c.now, l.token) AS now,
-		set_config('synchronous_commit', 'off', true) -- nothing here must survive a crash
-	FROM (SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint AS now) c
-	LEFT JOIN fencelock_locks l ON l.key = $1::bytea
-), counter AS (
-	INSERT INTO fencelock_locks (key, name, token)
-	SELECT $1, $2::text, now FROM seen WHERE free AND $3::bigint - 86400000001 <= now
-	ON CONFLICT (key) DO NOTHING
-), bound AS (
-	INSERT INTO fencelock_bound (one, bound) SELECT true, 0 FROM seen WHERE free ON CONFLICT (one) DO NOTHING
-), epoch AS (
-	INSERT INTO fencelock_epoch (one, start, bound)
-	SELECT true, b.bound, b.bound FROM seen, (SELECT coalesce((SELECT bound FROM fencelock_bound), 0) AS bound) b
-	WHERE free
-	ON CONFLICT (one) DO NOTHING
+const (
+	granted      verdict = "granted"
+	held         verdict = "held"     // somebody else has the advisory lock, or waits for it and goes first
+	tooFarAhead  verdict = "ahead"    // the least token is
+	noEpoch      verdict = "no epoch" // beginEpoch is next
+	otherProcess verdict = "moved"    // a pooler has sent the statement to another server process
 )
-SELECT free, now FROM seen`,
 
-	// Returns the new bound, or no row if another session is raising it or has just done so.
-	"raise bound": `
+// takeTokens and takeSharedToken take an advisory lock and issue its tokens. They create the row of a
+// new name, with one token. They return the verdict, the first and the last token, the server's clock,
+// and whether the bound should be raised soon.
+//
+// $1 key, $2 least token, $3 how many tokens, $4 the session that they are for, or ”, $5 the advisory
+// lock, or null, $6 holder, $7 label
+const (
+	// Tokens that are not for a session do not change the columns that describe the holder.
+	takeTokens = decide + `
+		WHEN NOT coalesce(pg_try_advisory_lock($5::bigint), true) THEN 'held'` + decided + `
+	INSERT INTO fencelock_locks AS l (key, name, token, first_token, session, session_holder)
+	SELECT $1::bytea, $7::text, fresh, CASE WHEN $4::text = '' THEN 0 ELSE fresh END, nullif($4::text, ''), $6::text
+	FROM (SELECT greatest(lowest, now) AS fresh FROM s WHERE verdict = 'granted') f
+	ON CONFLICT (key) DO UPDATE SET
+		token = greatest(l.token + 1, EXCLUDED.token),
+		first_token = CASE WHEN $4::text = '' THEN l.first_token
+			ELSE greatest(l.token + 1, (SELECT greatest(lowest, now - $3::bigint + 1) FROM s)) END,
+		session = coalesce(EXCLUDED.session, l.session),
+		session_holder = CASE WHEN $4::text = '' THEN l.session_holder ELSE $6::text END
+	RETURNING CASE WHEN $4::text = '' THEN l.token ELSE l.first_token END AS first, l.token AS last` + report
+
+	// The last token is only used again if somebody else still shares the lock. Otherwise this session
+	// could also have the lock alone, and that is how it finds out.
+	//
+	// $3 is 1. Writers that wait go first, unless $8 says that the session has waited, too: see
+	// queue.go. pg_locks is slow, so it is not read for a lock that has never had a queue.
+	takeSharedToken = decide + `
+		WHEN NOT $8::boolean AND EXISTS (SELECT FROM fencelock_queues WHERE lock = $5::bigint)
+			AND EXISTS (SELECT FROM (` + waitingWriters + `) w WHERE half = $5::bigint & 4294967295) THEN 'held'
+		WHEN NOT pg_try_advisory_lock_shared($5::bigint) THEN 'held'` + decided + `
+	INSERT INTO fencelock_locks AS l (key, name, token, shared, first_token, session, session_holder)
+	SELECT $1::bytea, $7::text, fresh, fresh, fresh, $4::text, $6::text
+	FROM (SELECT greatest(lowest, now - $3::bigint + 1) AS fresh FROM s WHERE verdict = 'granted') f
+	ON CONFLICT (key) DO UPDATE SET
+		(token, shared, first_token) = (SELECT t, t, t FROM (SELECT CASE
+			WHEN l.shared = l.token AND l.token >= greatest(s.start, $2::bigint - 1)
+				AND NOT CASE WHEN pg_try_advisory_lock($5::bigint) THEN pg_advisory_unlock($5::bigint) ELSE false END
+			THEN l.token
+			ELSE greatest(l.token + 1, EXCLUDED.token) END AS t FROM s) next),
+		session = $4::text,
+		session_holder = $6::text
+	RETURNING l.token AS first, l.token AS last` + report
+)
+
+// The parts that the two statements have in common.
+const (
+	decide = `
+WITH s AS MATERIALIZED (
+	SELECT n.now, e.start, e.bound, greatest(e.start, $2::bigint) AS lowest, CASE
+		WHEN $4::text <> '' AND ` + processOwner + ` <> $4::text THEN 'moved'
+		WHEN e.start IS NULL THEN 'no epoch'
+		WHEN $2::bigint - 1 - MAX_AHEAD > n.now
+			AND $2::bigint - 1 - MAX_AHEAD > coalesce((SELECT token FROM fencelock_locks WHERE key = $1::bytea), 0) THEN 'ahead'`
+
+	decided pgstore.Statement = `
+		ELSE 'granted' END AS verdict
+	FROM (SELECT ` + pgstore.Clock + ` AS now) n LEFT JOIN fencelock_epoch e ON true
+), issued AS (`
+
+	report = `
+)
+SELECT verdict, coalesce(first, 0), coalesce(last, 0), now, coalesce(greatest(now, start) + 1000000 >= bound, false),
+	CASE WHEN last < bound THEN ` + pgstore.Lazily + ` ELSE ` + pgstore.Durably + ` END
+FROM s LEFT JOIN issued ON true`
+)
+
+// beginEpoch begins an epoch at the bound. Nothing here must survive a crash.
+const beginEpoch = `
+WITH bound AS (
+	INSERT INTO fencelock_bound (one, bound) VALUES (true, 0) ON CONFLICT (one) DO NOTHING
+)
+INSERT INTO fencelock_epoch (one, start, bound)
+SELECT true, b.bound, b.bound FROM (SELECT coalesce((SELECT bound FROM fencelock_bound), 0) AS bound) b
+WHERE ` + pgstore.Lazily + `
+ON CONFLICT (one) DO NOTHING`
+
+// writeBound returns the new bound, or no row if another session is raising it or has just done so.
+const writeBound = `
 UPDATE fencelock_bound b SET bound = greatest(b.bound, n.now + 2000000)
-FROM (
-	SELECT greatest((date_part('epoch', clock_timestamp()) * 1000000)::bigint, start) AS now, bound FROM fencelock_epoch
-) n
+FROM (SELECT greatest(` + pgstore.Clock + `, start) AS now, bound FROM fencelock_epoch) n
 WHERE n.now + 1000000 >= n.bound AND b.one IN (SELECT one FROM fencelock_bound FOR UPDATE SKIP LOCKED)
-	AND CASE current_setting('synchronous_commit') WHEN 'off'
-		THEN set_config('synchronous_commit', 'on', true) = 'on' ELSE true END
-RETURNING b.bound`,
+	AND ` + pgstore.Durably + `
+RETURNING b.bound`
 
-	// $1 the bound that was written. A pooler may have switched to another server, which does not know it. If somebody
-	// has made the table a logged one, it would not reveal a crash, so the copy stays as it is and all grants wait for
-	// the disk.
-	"copy bound": `
+// copyBound copies the bound $1, which was written. A pooler may have switched to another server, which
+// does not know it. If somebody has made the table a logged one, it would not reveal a crash, so the
+// copy stays as it is and all grants wait for the disk.
+const copyBound pgstore.Statement = `
 UPDATE fencelock_epoch e SET bound = $1::bigint
-WHERE e.bound < $1 AND EXISTS (SELECT FROM fencelock_bound b WHERE b.bound >= $1)
-	AND EXISTS (SELECT FROM pg_class c WHERE c.oid = e.tableoid AND c.relpersistence = 'u')
-RETURNING true`,
-}
+WHERE e.bound < $1::bigint AND EXISTS (SELECT FROM fencelock_bound b WHERE b.bound >= $1::bigint)
+	AND EXISTS (SELECT FROM pg_class c WHERE c.oid = e.tableoid AND c.relpersistence = 'u')`
 
 // tokenBlock is a block of tokens.
 type tokenBlock struct {
@@ -144,63 +168,66 @@ type tokenBlock struct {
 	raise       bool // the bound should be raised soon
 }
 
-// querier runs a statement: a connection, a transaction.
-type querier interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
+// claim is the advisory lock that a session takes together with its tokens.
+type claim struct {
+	session string
+	lock    int64
+	waited  bool // the session has got the lock by waiting for it
 }
 
-// issueTokens issues tokens for key, all greater than min and than every earlier one. There are at most n if they are for the
-// lock of a session, and one otherwise. mode is the first argument of a statement, if any.
-func issueTokens(
-	ctx context.Context, q querier, t *tables, key, session string, min fencelock.Token, n int, mode ...any,
-) (tokenBlock, error) {
-	return lockAndIssueTokens(ctx, q, t, nil, session, lease.Request{Key: key, Min: min, Tokens: n}, mode...)
-}
-
-// lockAndIssueTokens also takes an advisory lock for the session, in the same statement. It returns ErrHeld if the lock is not
-// free. If the session has the lock already, it has it twice afterwards. After any other error it may have the lock.
-func lockAndIssueTokens(
-	ctx context.Context, q querier, t *tables, lock *int64, session string, r lease.Request, mode ...any,
-) (block tokenBlock, err error) {
+// issueTokens issues tokens for r.Key, all greater than r.Min and than every earlier one. Without a
+// claim, that is one token. With one, it returns ErrHeld if the lock is not free. If the session has
+// the lock already, it has it twice afterwards. After any other error it may have the lock.
+func issueTokens(ctx context.Context, q pgstore.Querier, t *pgstore.Tables, r lease.Request, c *claim) (tokenBlock, error) {
 	if r.Min == math.MaxInt64 {
-		return block, sqlkit.Exhausted(r.Min)
+		return tokenBlock{}, sqlkit.Exhausted(r.Min)
 	}
-	id, least, take := keyArg(r.Key), int64(r.Min)+1, "take tokens"
+	var session string
+	var lock *int64
+	if c != nil {
+		session, lock = c.session, &c.lock
+	}
+	statement := takeTokens
+	args := []any{pgstore.Key(r.Key), int64(r.Min) + 1, int64(max(1, r.Tokens)), session, lock, r.Holder, sqlkit.Label(r.Key)}
 	if r.Shared {
-		take = "take shared token"
+		statement, args = takeSharedToken, append(args, c.waited)
 	}
-	for range 10 { // Prune, or another crash, may remove again what was missing
-		err = q.QueryRow(ctx, t.sql(take), append(mode, id, least, max(1, r.Tokens), session, lock, r.Holder)...).
-			Scan(&block.first, &block.last, &block.raise, nil)
-		if code(err) == outOfRange {
-			return block, sqlkit.Exhausted(r.Min)
-		}
-		if !errors.Is(err, pgx.ErrNoRows) {
-			return block, explain(err)
-		}
-		var free bool
+	for range 3 { // another crash may end the new epoch
+		var block tokenBlock
+		var v verdict
 		var now int64
-		err = q.QueryRow(ctx, t.sql("create missing rows and try lock"), append(mode, id, sqlkit.Label(r.Key), least, lock, r.Shared)...).Scan(&free, &now)
+		err := pgstore.QueryRow(ctx, q, t.SQL(statement), args, &v, &block.first, &block.last, &now, &block.raise, nil)
 		switch {
+		case pgstore.Code(err) == pgstore.OutOfRange:
+			return tokenBlock{}, sqlkit.Exhausted(r.Min)
 		case err != nil:
-			return block, explain(err)
-		case !free:
-			return block, &fencelock.HeldError{}
-		case least-1-sqlkit.Day > now:
-			return block, sqlkit.Ahead(r.Min, now)
+			return tokenBlock{}, err
+		case v == granted && block.first > 0:
+			return block, nil
+		case v == held:
+			return tokenBlock{}, &fencelock.HeldError{}
+		case v == tooFarAhead:
+			return tokenBlock{}, sqlkit.Ahead(r.Min, now)
+		case v == otherProcess:
+			return tokenBlock{}, errTransactionPooling
+		case v != noEpoch:
+			return tokenBlock{}, pgstore.ErrNoRows
+		}
+		if _, err = pgstore.Run(ctx, q, t.SQL(beginEpoch)); err != nil {
+			return tokenBlock{}, err
 		}
 	}
-	return block, lease.Definite(errors.New("the rows of this lock in the tables of fencelock disappear as soon as they are created; " +
-		"find out who deletes them"))
+	return tokenBlock{}, errors.New("the row of the table fencelock_epoch disappears as soon as it is created; find out who deletes it")
 }
 
 // raiseBound raises the bound if that is due. An error does no harm: until somebody succeeds, grants wait for the disk.
-func (block tokenBlock) raiseBound(ctx context.Context, q querier, t *tables, mode ...any) {
+func (block tokenBlock) raiseBound(ctx context.Context, q pgstore.Querier, t *pgstore.Tables) {
 	if !block.raise {
 		return
 	}
 	var bound int64
-	if q.QueryRow(ctx, t.sql("raise bound"), mode...).Scan(&bound) == nil {
-		_ = q.QueryRow(ctx, t.sql("copy bound"), append(mode, bound)...).Scan(nil)
+	// If ctx has ended, a cancel request may have ended the wait for a synchronous standby.
+	if pgstore.QueryRow(ctx, q, t.SQL(writeBound), nil, &bound) == nil && ctx.Err() == nil {
+		_, _ = pgstore.Run(ctx, q, t.SQL(copyBound), bound)
 	}
 }

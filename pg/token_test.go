@@ -43,6 +43,7 @@ func issuers(t *testing.T, url string, set ...func(*pgxpool.Config)) map[string]
 // The server dies in the middle of work, and its clock goes back, again and again. It forgets some counters, but no token is
 // issued again.
 func TestTokensRiseThroughCrashesAlthoughTheClockGoesBack(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t, "fsync=on", "wal_writer_delay=10s") // so only a synchronous commit writes to the disk
 	migrate(t, server)
 	rounds, names := 25, 10
@@ -109,6 +110,7 @@ func TestTokensRiseThroughCrashesAlthoughTheClockGoesBack(t *testing.T) {
 
 // The synchronous standby knows the bound, but neither the last counters nor the time.
 func TestTokensRiseThroughAFailoverToASynchronousStandby(t *testing.T) {
+	t.Parallel()
 	pair := testserver.PostgresPair(t, "synchronous_standby_names=*")
 	migrate(t, pair.Primary)
 	pair.WaitSynced()
@@ -132,6 +134,7 @@ func TestTokensRiseThroughAFailoverToASynchronousStandby(t *testing.T) {
 
 // A table that survives a crash would not reveal it. So all grants wait for the disk then.
 func TestALoggedEpochIsNotTrusted(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	l := locker(t, "advisory", connect(t, server.URL()))
 	bound := func() string { return server.Strings("SELECT bound FROM fencelock_epoch")[0] }
@@ -149,6 +152,7 @@ func TestALoggedEpochIsNotTrusted(t *testing.T) {
 
 // TxLock excludes the holders of NewAdvisory, so its number must be greater than their tokens, even than forgotten ones.
 func TestTxLockExceedsTheTokensThatACrashHasForgotten(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t, "wal_writer_delay=10s")
 	migrate(t, server)
 	l := locker(t, "advisory", connect(t, server.URL()))

@@ -2,15 +2,14 @@ package pg
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -39,7 +38,7 @@ func newTokens(
 	what string, pool *pgxpool.Pool, opts []fencelock.Option,
 	next func(context.Context, *database, string) (fencelock.Token, error),
 ) (*Tokens, error) {
-	db, set, err := open(what, pool, opts, option.Prefix)
+	db, set, err := open(what, pool, option.ForNames, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -60,13 +59,13 @@ func (t *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error)
 }
 
 func nextOfRow(ctx context.Context, d *database, key string) (token fencelock.Token, err error) {
-	err = d.with(ctx, func(c *pgx.Conn, mode []any) error {
-		block, err := issueTokens(ctx, c, d.t, key, "", 0, 1, mode...)
-		if err == nil {
-			block.raiseBound(ctx, c, d.t, mode...)
+	err = d.Do(ctx, func(c pgstore.Conn) error {
+		block, failure := issueTokens(ctx, c, d.t, lease.Request{Key: key}, nil)
+		if failure == nil {
+			block.raiseBound(ctx, c, d.t)
 		}
 		token = block.last
-		return err
+		return failure
 	})
 	return token, err
 }
@@ -81,18 +80,33 @@ type counter struct {
 	key string
 }
 
+// readCounter returns the counter of the key $1, and the least number that a new token may have.
+const readCounter = `
+SELECT coalesce((SELECT token FROM fencelock_locks WHERE key = $1::bytea), 0),
+	greatest(` + pgstore.Clock + `, ` + pgstore.EpochStart + `)`
+
+// swapCounter returns a row if nobody else has changed the counter. If the server has crashed since
+// the counter was read, it may have forgotten tokens. They are below the start of the epoch.
+//
+// $1 key, $2 label, $3 the old counter, $4 the new one
+const swapCounter = `
+INSERT INTO fencelock_locks AS l (key, name, token)
+SELECT $1::bytea, $2::text, $4::bigint
+WHERE ` + pgstore.Durably + ` AND $4::bigint >= coalesce(` + pgstore.EpochStart + `, 0)
+ON CONFLICT (key) DO UPDATE SET token = $4::bigint WHERE l.token = $3::bigint
+RETURNING true`
+
 // Read implements sqlkit.Counter. Its clock is never behind the start of the epoch: see token.go.
 func (c counter) Read(ctx context.Context) (counter, now int64, err error) {
-	_, err = c.db.row(ctx, c.db.t.sql("counter.sql"), []any{keyArg(c.key)}, &counter, &now)
+	err = c.db.row(ctx, readCounter, []any{pgstore.Key(c.key)}, &counter, &now)
 	return counter, now, err
 }
 
 // Set implements sqlkit.Counter.
-func (c counter) Set(ctx context.Context, old, new int64) (bool, error) {
-	done := false
-	_, err := c.db.row(ctx, c.db.t.sql("swap.sql"), []any{keyArg(c.key), sqlkit.Label(c.key), old, new}, &done)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return false, nil
-	}
-	return done, err
+func (c counter) Set(ctx context.Context, old, new int64) (done bool, err error) {
+	err = c.db.Do(ctx, func(conn pgstore.Conn) (err error) {
+		done, err = pgstore.Run(ctx, conn, c.db.t.SQL(swapCounter), pgstore.Key(c.key), sqlkit.Label(c.key), old, new)
+		return err
+	})
+	return done && err == nil, err
 }

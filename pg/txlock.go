@@ -2,15 +2,13 @@ package pg
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
-	"github.com/fencelock/fencelock/internal/sqlkit"
+	"github.com/fencelock/fencelock/internal/pgstore"
 )
 
 // TxToken is the number that TxLock returns. It rises from one committed transaction that had the lock to the next, so
@@ -35,61 +33,30 @@ type TxToken int64
 //	...
 //	err = fence.Admit(ctx, name, fencelock.Token(token)) // the fence of tx
 //
-// The isolation level of tx must be READ COMMITTED, which is the default. Then every statement after TxLock sees what
-// earlier holders have committed. Under REPEATABLE READ and SERIALIZABLE, it could see older data, so TxLock refuses to
-// work. tx must be an outermost transaction without savepoints. pgx leaves the savepoint of a nested transaction that
-// was rolled back.
+// Under READ COMMITTED, every statement after TxLock sees what earlier holders have committed. Under
+// REPEATABLE READ and SERIALIZABLE, TxLock fails with SQLSTATE 40001 if another TxLock on the name has
+// committed since tx took its snapshot; then run the transaction again. Under these two levels it
+// refuses a name that session locks have used, because tx could miss what their holders have written.
+//
+// tx must be an outermost transaction without savepoints. pgx leaves the savepoint of a nested
+// transaction that was rolled back. After any error but ErrHeld, roll tx back.
+//
+// The lock belongs to the whole database: only fencelock.Prefix separates users, Schema does not.
+// CockroachDB is refused, because its advisory lock functions may not lock.
 //
 // Do not use a name for both TxLock and a lease, row lock or token source. They share a counter, which tx keeps locked
 // until it ends. The options fencelock.Prefix, fencelock.Wait(0), Schema and TablePrefix are allowed here.
 func TxLock(ctx context.Context, tx pgx.Tx, name string, opts ...fencelock.Option) (TxToken, error) {
-	t, set, err := inTx("TxLock", tx, opts, option.Prefix|option.Wait)
+	t, set, err := inTx("TxLock", tx, opts, option.ForTxLock)
 	if err != nil {
 		return 0, err
 	}
-	if set.Given(option.Wait) && set.Wait > 0 {
-		return 0, fmt.Errorf("fencelock: pg.TxLock: option Wait(%v) is not allowed here, only Wait(0); to limit the wait, give ctx a deadline", set.Wait)
+	if c := tx.Conn(); c != nil && isCockroachDB(c) {
+		return 0, fmt.Errorf("fencelock: pg.TxLock: %w", pgstore.ErrCockroachDB)
 	}
-	if err := lease.CheckName(name); err != nil {
-		return 0, err
-	}
-	token, err := txLock(ctx, tx, t, set.Prefix+name, !set.Given(option.Wait))
-	if errors.Is(err, fencelock.ErrHeld) {
-		return 0, &fencelock.HeldError{Name: name}
-	}
-	if err != nil {
-		return 0, fmt.Errorf("fencelock: lock %q in a transaction: %w", name, err)
-	}
-	return token, nil
+	token, err := pgstore.TxLock(ctx, "pg.TxLock", unprepared{tx}, t, set, name)
+	return TxToken(token), err
 }
 
-var errIsolation = errors.New("TxLock needs the isolation level READ COMMITTED; " +
-	"otherwise the transaction may not see what earlier holders of the lock have committed; " +
-	"begin it with pgx.TxOptions{IsoLevel: pgx.ReadCommitted}")
-
-// txLock takes the advisory lock before it raises the counter, so that the tokens rise in the order of the holders.
-func txLock(ctx context.Context, tx pgx.Tx, t *tables, key string, wait bool) (token TxToken, err error) {
-	// In a stricter transaction, this statement takes the snapshot for all later ones. So it does not even ask for the
-	// lock.
-	lock := "pg_try_advisory_xact_lock($1::bigint)"
-	if wait {
-		lock = "pg_advisory_xact_lock($1::bigint) IS NOT NULL"
-	}
-	var got *bool
-	err = tx.QueryRow(ctx, "SELECT CASE WHEN current_setting('transaction_isolation') LIKE 'read%' THEN "+lock+" END",
-		pgx.QueryExecModeExec, sqlkit.KeyOf(key).Int64()).Scan(&got)
-	switch {
-	case err != nil:
-		return 0, err
-	case got == nil:
-		return 0, errIsolation
-	case !*got:
-		return 0, fencelock.ErrHeld
-	}
-	top := false
-	err = tx.QueryRow(ctx, t.sql("txlock.sql"), pgx.QueryExecModeExec, keyArg(key), sqlkit.Label(key)).Scan(&token, &top)
-	if err == nil && !top {
-		err = errNested // the lock, too, would end with the savepoint
-	}
-	return token, explain(err)
-}
+// isCockroachDB reports whether the server has announced itself as CockroachDB.
+func isCockroachDB(c *pgx.Conn) bool { return c.PgConn().ParameterStatus("crdb_version") != "" }

@@ -23,6 +23,7 @@ func locked(t *testing.T, s *testserver.Postgres, n string) {
 }
 
 func TestTxLockExcludes(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	first := begin(t, pool)
@@ -66,6 +67,7 @@ func TestTxLockExcludes(t *testing.T) {
 // What a rollback undoes is no Token; the counter that it shares with locks
 // does not go back for them.
 func TestRolledBackTxTokenComesAgain(t *testing.T) {
+	t.Parallel()
 	pool := connect(t, database(t).URL())
 	l := open(t, pool)
 	last := cycle(t, l, "n")
@@ -83,6 +85,7 @@ func TestRolledBackTxTokenComesAgain(t *testing.T) {
 
 // A rollback to a savepoint would give the lock up in the middle.
 func TestTxLockIsRefusedBelowASavepoint(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	tx := begin(t, pool)
@@ -103,6 +106,7 @@ func TestTxLockIsRefusedBelowASavepoint(t *testing.T) {
 
 // What a holder has committed is seen by the transaction that gets the lock after it, or that one does not get the lock.
 func TestTxLockDoesNotHideNewData(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	_, err := pool.Exec(long(t), "CREATE TABLE stock AS SELECT 1 AS items")
@@ -117,9 +121,7 @@ func TestTxLockDoesNotHideNewData(t *testing.T) {
 			_, err := pg.TxLock(long(t), tx, "n")
 			done <- err
 		}()
-		if level == pgx.ReadCommitted {
-			locked(t, server, "1")
-		}
+		locked(t, server, "1")
 		server.Exec("UPDATE stock SET items = 0")
 		release(t, lock)
 		if err := <-done; level != pgx.ReadCommitted {
@@ -136,6 +138,7 @@ func TestTxLockDoesNotHideNewData(t *testing.T) {
 
 // A holder of NewAdvisory that has lost its session can still write. TxLock does not prevent that, but the fence does.
 func TestFenceRefusesALateHolderAfterATxLock(t *testing.T) {
+	t.Parallel()
 	server := database(t)
 	pool := connect(t, server.URL())
 	l := locker(t, "advisory", pool)
@@ -155,6 +158,7 @@ func TestFenceRefusesALateHolderAfterATxLock(t *testing.T) {
 }
 
 func TestTxLockLeavesTheSettingsOfTheTransactionAlone(t *testing.T) {
+	t.Parallel()
 	tx := begin(t, connect(t, database(t).URL(), param("synchronous_commit", "off")))
 	_, err := pg.TxLock(long(t), tx, "n")
 	require.NoError(t, err)
@@ -165,6 +169,7 @@ func TestTxLockLeavesTheSettingsOfTheTransactionAlone(t *testing.T) {
 
 // In transaction mode, with a pool that prepares statements.
 func TestTxLockThroughPgBouncer(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartPostgres(t)
 	migrate(t, server)
 	pool := connect(t, testserver.PgBouncer(t, server, "default_pool_size=3").URL(), noCancel)
@@ -200,6 +205,7 @@ func TestTxLockThroughPgBouncer(t *testing.T) {
 }
 
 func TestTxLockRefusesWhatItCannotDo(t *testing.T) {
+	t.Parallel()
 	for _, tx := range []pgx.Tx{nil, (*pgxpool.Tx)(nil)} {
 		_, err := pg.TxLock(long(t), tx, "n")
 		require.ErrorContains(t, err, "nil")

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -23,14 +24,8 @@ func (d *Driver) reportHolder(ctx context.Context, r lease.Request) (stop func()
 	ctx, cancel := context.WithCancel(ctx)
 	var asking sync.WaitGroup
 	asking.Go(func() {
-		for pause := firstHolderCheck; ; pause = min(2*pause, longestHolderPause) {
-			t := time.NewTimer(pause)
-			select {
-			case <-t.C:
-			case <-ctx.Done():
-				t.Stop()
-				return
-			}
+		pauses := backoff.Backoff{Min: firstHolderCheck, Max: longestHolderPause}
+		for pauses.Sleep(ctx) == nil {
 			if holder, err := d.HolderOf(ctx, r.Key); err == nil {
 				r.HeldBy(holder)
 			}

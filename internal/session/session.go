@@ -60,6 +60,9 @@ type Driver struct {
 	uses map[string]*use // by attempt
 }
 
+// ErrBusy, in an error of the function that opens a session, means that Acquire should go on waiting.
+var ErrBusy = errors.New("no session is available at the moment")
+
 // New returns a driver whose sessions are opened by open. The server ends them when they have been silent for ttl. A
 // new session has no lock. If open fails, it leaves no connection behind.
 func New(ttl time.Duration, open func(ctx context.Context) (Session, error)) *Driver {
@@ -80,6 +83,9 @@ func (d *Driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 func (d *Driver) lock(ctx context.Context, r lease.Request, wait bool) (lease.Grant, error) {
 	for {
 		s, used, err := d.take(ctx)
+		if errors.Is(err, ErrBusy) {
+			return lease.Grant{}, lease.Temporary(err)
+		}
 		if err != nil {
 			return lease.Grant{}, lease.Definite(err)
 		}

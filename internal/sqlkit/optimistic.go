@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"math/rand/v2"
 
 	"github.com/fencelock/fencelock"
 )
@@ -21,7 +20,7 @@ type Counter interface {
 // Optimistic returns the next token of c. It reads the counter, and sets it if nobody else has changed it in the meantime.
 // Otherwise it tries again until ctx ends.
 func Optimistic(ctx context.Context, c Counter) (fencelock.Token, error) {
-	top := firstPause
+	pauses := newBackoff()
 	for {
 		counter, now, err := c.Read(ctx)
 		if err != nil {
@@ -37,9 +36,8 @@ func Optimistic(ctx context.Context, c Counter) (fencelock.Token, error) {
 		} else if done {
 			return fencelock.Token(next), nil
 		}
-		if !pause(ctx, rand.N(top)) {
+		if pauses.Sleep(ctx) != nil {
 			return 0, errors.Join(errors.New("other processes took every token that this call tried to get; NewTokens is faster if many processes use one name"), ctx.Err())
 		}
-		top = min(2*top, maxPause)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // Day is how far a token may be ahead of the server, in microseconds. Otherwise one client with a wrong clock could spoil a name
 // for everybody.
-const Day = 24 * 60 * 60 * 1_000_000
+const Day = lease.MaxAhead
 
 // Ahead is the error for a MinToken that is more than a day ahead of the server. now is the server's clock or counter, whichever is
 // greater.

@@ -2,8 +2,9 @@ package sqlkit
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
+
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 const (
@@ -16,24 +17,15 @@ const (
 // pauses between the calls have random lengths. Otherwise two transactions that were in conflict would be so again. Retry
 // returns the last error of f, even if ctx has ended.
 func Retry(ctx context.Context, again func(error) bool, f func() error) error {
-	top := firstPause
+	pauses := newBackoff()
 	for n := 1; ; n++ {
 		err := f()
-		if err == nil || n == tries || !again(err) || !pause(ctx, rand.N(top)) {
+		if err == nil || n == tries || !again(err) || pauses.Sleep(ctx) != nil {
 			return err
 		}
-		top = min(2*top, maxPause)
 	}
 }
 
-// pause reports whether d passed before ctx ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
+func newBackoff() backoff.Backoff {
+	return backoff.Backoff{Min: firstPause, Max: maxPause, Jitter: backoff.Full}
 }

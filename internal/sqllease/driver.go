@@ -153,9 +153,18 @@ func (d *Driver) take(ctx context.Context, a *Attempt) (lease.Grant, Row, error)
 		}
 		switch row.Standing(a.Attempt) {
 		case Yours: // an earlier statement of this attempt has taken the lock, but its reply was lost
+			// The row does not prove that the grant is durable: PostgreSQL shows a commit whose wait
+			// for a synchronous standby was cancelled. An acknowledged renewal does.
+			a.mayArrive = true // so that an error does not leave the lease behind
+			sent, renewErr := d.table.RenewOne(ctx, *a)
+			if errors.Is(renewErr, ErrNotRenewed) {
+				continue
+			}
+			if renewErr != nil {
+				return lease.Grant{}, Row{}, renewErr
+			}
 			// Others may have got tokens since then, so we only use the first of this lease.
-			since := row.Sent.Add(row.Left - a.TTL)
-			return lease.Grant{First: row.First, Last: row.First, Since: since, TTL: a.TTL, State: a.mayArrive}, Row{}, nil
+			return lease.Grant{First: row.First, Last: row.First, Since: sent, TTL: a.TTL, State: true}, Row{}, nil
 		case Cancelled, Released:
 			return lease.Grant{}, Row{}, &fencelock.LostError{Reason: fencelock.Deleted}
 		}
@@ -189,8 +198,7 @@ func (d *Driver) Try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 // is an error after which the engine calls Undo.
 func (d *Driver) cancelAfter(ctx context.Context, a Attempt, err error) error {
 	if cancelErr := d.table.Cancel(ctx, a); cancelErr != nil {
-		// The errors are not wrapped, because the engine would find their marks and skip Undo.
-		return fmt.Errorf("%v; the clean-up after this error failed, too: %v", err, cancelErr)
+		return fmt.Errorf("%v; the clean-up after this error failed, too: %w", err, cancelErr) //nolint:errorlint // must not match ErrHeld
 	}
 	return err
 }

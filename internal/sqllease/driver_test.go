@@ -25,6 +25,7 @@ type repeating struct {
 	granted   bool
 	row       Row
 	readErr   error
+	renewErr  error
 	cancelled []string
 	cancelErr error
 }
@@ -34,7 +35,10 @@ func (t *repeating) Take(context.Context, Attempt) (lease.Grant, bool, error) {
 }
 func (t *repeating) Read(context.Context, []Attempt) ([]Row, error) { return []Row{t.row}, t.readErr }
 func (t *repeating) Release(context.Context, Attempt) (bool, error) { return true, nil }
-func (t *repeating) MaxToken() int64                                { return 1<<63 - 1 }
+func (t *repeating) RenewOne(context.Context, Attempt) (time.Time, error) {
+	return time.Now(), t.renewErr
+}
+func (t *repeating) MaxToken() int64 { return 1<<63 - 1 }
 
 func (t *repeating) Cancel(_ context.Context, a Attempt) error {
 	t.cancelled = append(t.cancelled, a.Attempt)
@@ -73,6 +77,16 @@ func TestAnErrorAfterARepeatedStatementIsNotDefinite(t *testing.T) {
 		_, err = New(table, nil, option.Set{}).Try(t.Context(), lease.Request{Key: "k", Attempt: nobody, TTL: time.Minute})
 		require.Error(t, err)
 		require.False(t, lease.IsDefinite(err), err)
+	}
+}
+
+// The row may show a grant whose commit was never acknowledged, and that a failover would lose.
+func TestAGrantThatIsOnlyReadDoesNotCount(t *testing.T) {
+	for _, renewErr := range []error{ErrNotRenewed, errors.New("no reply"), lease.Definite(errors.New("refused"))} {
+		table := &repeating{row: Row{Exists: true, Owner: nobody, Left: time.Minute, TTL: time.Minute}, renewErr: renewErr}
+		_, err := New(table, nil, option.Set{}).Try(t.Context(), lease.Request{Key: "k", Attempt: nobody, TTL: time.Minute})
+		require.Error(t, err)
+		require.True(t, !lease.IsDefinite(err) || len(table.cancelled) == 1, "the lease is removed after %v", err)
 	}
 }
 

@@ -3,10 +3,10 @@ package sqllease
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -24,7 +24,7 @@ type Listener interface {
 // Queue implements lease.Queuer.
 func (d *Driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error) {
 	a := d.attempt(r)
-	p := poller{driver: d}
+	p := poller{driver: d, pauses: backoff.Backoff{Jitter: backoff.Half}}
 	if d.listener != nil {
 		p.notified = d.listener.Add(a.QueueID)
 		defer d.listener.Remove(a.QueueID)
@@ -67,6 +67,11 @@ func (d *Driver) wait(ctx context.Context, a Attempt, p *poller) (g lease.Grant,
 		if g, row, err = d.take(ctx, &a); !errors.Is(err, fencelock.ErrHeld) {
 			return g, queued, err
 		}
+		if row.RefusedFor(a.Attempt) == 0 { // the row does not say why, so the next round would not pause
+			if err = backoff.Sleep(ctx, min(d.backoffMin, longestPause)); err != nil {
+				return g, queued, err
+			}
+		}
 	}
 }
 
@@ -75,7 +80,7 @@ type poller struct {
 	driver   *Driver
 	notified <-chan struct{}
 	place    int // at the last look
-	next     time.Duration
+	pauses   backoff.Backoff
 }
 
 // longestPause is much shorter than Reserve, so that the first in the queue does not miss its turn. That can only happen if the
@@ -90,27 +95,21 @@ func (p *poller) pause(ctx context.Context, row Row, left time.Duration) (notifi
 		place = row.Waiters + 1
 	}
 	shortest, longest := p.driver.backoffMin, p.driver.backoffMax
+	if p.place != place {
+		p.place = place
+		p.pauses.Reset()
+	}
 	if p.notified != nil && p.driver.listener.Works() {
-		p.next = longest // only in case that a notification gets lost
+		p.pauses.Min, p.pauses.Max = longest, longest // only in case that a notification gets lost
 	} else {
-		if p.next *= 2; p.place != place {
-			p.next = shortest * time.Duration(place) / 2
-		}
-		p.next = min(p.next, max(shortest, longestPause), longest)
+		p.pauses.Max = min(max(shortest, longestPause), longest)
+		p.pauses.Min = max(1, min(shortest, longestPause)*time.Duration(place)/2, shortest/2)
 	}
-	p.place = place
-	d := p.next/2 + rand.N(p.next/2+1)
+	// Until the reservation is over, only the first may have the lock. left may be the longest Duration.
+	slack := time.Millisecond
 	if place > 1 {
-		left += Reserve // until then, only the first may have it
+		slack += Reserve
 	}
-	t := time.NewTimer(min(d, left+time.Millisecond))
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return false, nil
-	case <-p.notified:
-		return true, nil
-	case <-ctx.Done():
-		return false, ctx.Err()
-	}
+	notified, _ = backoff.SleepOrWake(ctx, min(p.pauses.Next()-slack, left)+slack, p.notified)
+	return notified, ctx.Err()
 }

@@ -1,0 +1,109 @@
+package pgstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// DB sends statements through the user's pool. It is safe for concurrent use.
+type DB struct {
+	pool   Pool
+	tables *Tables
+}
+
+// NewDB returns a DB for these tables. It sends nothing.
+func NewDB(pool Pool, tables *Tables) *DB { return &DB{pool, tables} }
+
+// Do runs f on a connection of the pool. Each statement of f commits by itself, and must do no harm
+// if it is repeated: f runs again, a limited number of times, after a conflict, after a timeout of
+// the role, and if the connection breaks or turns out to be read-only.
+//
+// The error is marked by lease.Definite if no failed statement can have changed anything, and by
+// lease.Temporary if the role's timeouts have ended every try.
+func (d *DB) Do(ctx context.Context, f func(Conn) error) error {
+	_, err := d.do(ctx, f)
+	return err
+}
+
+// do is Do, and also reports whether a statement had an unknown outcome. The server may then have
+// carried it out, or may still do so.
+func (d *DB) do(ctx context.Context, f func(Conn) error) (unknown bool, err error) {
+	var again bool
+	stale := -1 // how many more connections may lead to a former primary; negative: none was seen
+	err = sqlkit.Retry(ctx, func(error) bool { return again }, func() error {
+		c, failure := d.conn(ctx)
+		if failure != nil {
+			again = false
+			return failure
+		}
+		if failure = f(c); failure == nil {
+			// Some clients send a cancel request when ctx ends. If that ends the wait for a
+			// synchronous standby, PostgreSQL reports success for a commit that may get lost.
+			failure = ctx.Err()
+		}
+		broken := c.Broken()
+		unknown = unknown || failure != nil && !changedNothing(failure, broken)
+		again = broken || IsConflict(failure) || IsTimeout(failure)
+		if !IsReadOnly(failure) {
+			c.Release()
+			return failure
+		}
+		// After a failover, the pool would keep its connections to the former primary.
+		if stale < 0 {
+			stale = d.pool.Size()
+		}
+		c.Discard()
+		if again = stale > 0; again {
+			stale--
+		}
+		return failure
+	})
+	switch err = Explain(err); {
+	case IsTimeout(err) && ctx.Err() == nil:
+		return unknown, lease.Temporary(err)
+	case unknown || lease.IsDefinite(err):
+		return unknown, err
+	}
+	return false, lease.Definite(err)
+}
+
+func (d *DB) conn(ctx context.Context) (Conn, error) {
+	c, err := d.pool.Conn(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("cannot get a connection from the pool: %w", err)
+	}
+	return c, nil
+}
+
+// changedNothing reports whether the server has refused a statement, or has never got it.
+func changedNothing(err error, broken bool) bool {
+	var unsent interface{ SafeToRetry() bool }
+	return Code(err) != "" && !broken || errors.As(err, &unsent) && unsent.SafeToRetry()
+}
+
+// schemaOf returns the schema in which the search_path finds the table $1.
+const schemaOf = `SELECT n.nspname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.oid = $1::text::regclass`
+
+func (d *DB) findSchema(ctx context.Context, c Conn) (schema string, err error) {
+	err = QueryRow(ctx, c.Unprepared(), schemaOf, []any{d.tables.quote(locksTable)}, &schema)
+	return schema, err
+}
+
+// Scope implements lease.Scoper. If the tables may be other ones for each caller, it returns the
+// schema of those that ctx leads to. All statements of the attempt name this schema, because
+// renewals, clean-ups and connections of our own do not get the caller's search_path.
+func (d *DB) Scope(ctx context.Context) (schema string, err error) {
+	if d.tables.schema != "" || !d.pool.SetsSearchPath() {
+		return "", nil
+	}
+	err = d.Do(ctx, func(c Conn) (err error) {
+		schema, err = d.findSchema(ctx, c)
+		return err
+	})
+	return schema, err
+}

@@ -1,0 +1,83 @@
+package pgstore
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// The SQLSTATE codes that we handle.
+const (
+	NotSupported         = "0A000"
+	OutOfRange           = "22003"
+	ReadOnly             = "25006"
+	NoSuchStatement      = "26000"
+	InvalidSchema        = "3F000"
+	SerializationFailure = "40001"
+	Deadlock             = "40P01"
+	UndefinedColumn      = "42703"
+	UndefinedTable       = "42P01"
+	DuplicateStatement   = "42P05"
+	LockNotAvailable     = "55P03" // lock_timeout, or NOWAIT
+	QueryCanceled        = "57014" // statement_timeout, or pg_cancel_backend
+)
+
+// Code returns the SQLSTATE of an error of the server, and "" for other errors.
+func Code(err error) string {
+	var e interface{ SQLState() string }
+	if errors.As(err, &e) {
+		return e.SQLState()
+	}
+	return ""
+}
+
+// IsConflict reports whether the server has undone a statement because of a conflict with another
+// one, so that it may succeed now. Under REPEATABLE READ, this happens whenever two statements
+// change the same row.
+func IsConflict(err error) bool {
+	c := Code(err)
+	return c == SerializationFailure || c == Deadlock
+}
+
+// IsTimeout reports whether a limit of the server, or an operator, has ended a statement.
+func IsTimeout(err error) bool {
+	c := Code(err)
+	return c == LockNotAvailable || c == QueryCanceled
+}
+
+// ErrReadOnly is the error for everything that needs the primary.
+var ErrReadOnly = errors.New("this server or session is read-only; connect to the primary, for example with target_session_attrs=read-write")
+
+// IsReadOnly reports whether err shows that the connection does not lead to a writable primary.
+// A standby refuses a statement that reads an unlogged table before it looks for writes, and with a
+// code that has other causes, too.
+func IsReadOnly(err error) bool {
+	c := Code(err)
+	return c == ReadOnly || c == NotSupported || errors.Is(err, ErrReadOnly)
+}
+
+// ErrCockroachDB is the error for everything that relies on advisory locks there.
+var ErrCockroachDB = errors.New("the server is CockroachDB, whose advisory lock functions may report success without locking; " +
+	"session locks and TxLock need PostgreSQL")
+
+var errNoTables = errors.New("the tables of fencelock are missing in this database or schema, or have an earlier format; " +
+	"call pg.Migrate, or run pg/schema.sql (for other table names, the output of pg.DDL; for an earlier format, that of pg.Migrations)")
+
+// Explain adds to an error of the server what the user can do about it, unless it is there already.
+func Explain(err error) error {
+	var advice error
+	switch Code(err) {
+	case UndefinedTable, UndefinedColumn, InvalidSchema:
+		advice = errNoTables
+	case ReadOnly:
+		advice = ErrReadOnly
+	case NotSupported:
+		if strings.Contains(err.Error(), "during recovery") {
+			advice = ErrReadOnly
+		}
+	}
+	if advice == nil || errors.Is(err, advice) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", advice, err)
+}

@@ -1,0 +1,108 @@
+package pgstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// admit returns null if the token is refused, and otherwise whether the transaction is without a
+// savepoint. The caller's lock_timeout applies if it is shorter than ours, and is restored.
+//
+// $1 key, $2 label, $3 token, $4 whether it is a strict write, $5 our lock_timeout in milliseconds
+const admit Statement = `
+WITH own AS MATERIALIZED (
+	SELECT lock_timeout, set_config('lock_timeout', CASE
+			WHEN lock_timeout::interval BETWEEN interval '1 ms' AND $5::bigint * interval '1 ms' THEN lock_timeout
+			ELSE $5::bigint::text END, true) AS ours
+	FROM (SELECT current_setting('lock_timeout') AS lock_timeout) s
+), admitted AS (
+	INSERT INTO fencelock_fences AS f (key, name, claimed, written)
+	SELECT $1::bytea, $2::text, $3::bigint, CASE WHEN $4::boolean THEN $3::bigint ELSE 0 END FROM own WHERE ours <> ''
+	ON CONFLICT (key) DO UPDATE SET claimed = $3::bigint, written = CASE WHEN $4::boolean THEN $3::bigint ELSE f.written END
+	WHERE f.claimed <= $3::bigint AND (NOT $4::boolean OR f.written < $3::bigint)
+	RETURNING xmin = pg_current_xact_id()::xid AS top
+)
+SELECT top, set_config('lock_timeout', lock_timeout, true) FROM own LEFT JOIN admitted ON true`
+
+// leastAdmitted returns the least token that the fence would admit.
+//
+// $1 key, $2 whether it is a strict write
+const leastAdmitted Statement = `
+SELECT greatest(claimed, CASE WHEN $2::boolean THEN least(written, 9223372036854775806) + 1 ELSE 0 END)
+FROM fencelock_fences WHERE key = $1::bytea`
+
+// Fence is the fence of one transaction of the caller's.
+type Fence struct {
+	Tx     Querier // must not prepare statements: there may be a pooler
+	Tables *Tables
+	Prefix string
+	Strict bool
+}
+
+// AdmitWait is how long Admit waits for another transaction. The transaction of an earlier holder
+// needs some time to commit, but a process that was stopped between Admit and COMMIT would block all
+// later holders. Only tests change it.
+var AdmitWait = 10 * time.Second
+
+var errNested = errors.New("the transaction has a savepoint, and a rollback to it would undo this call but not the whole transaction; " +
+	"make this call in the outermost transaction, before any nested one (pgx keeps the savepoint of a nested transaction after its rollback)")
+
+// Admit implements fencelock.Fence.
+func (f Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
+	if err := lease.CheckName(name); err != nil {
+		return err
+	}
+	if err := sqlkit.CheckToken(name, t); err != nil {
+		return err
+	}
+	key := f.Prefix + name
+	var top *bool
+	err := QueryRow(ctx, f.Tx, f.Tables.SQL(admit),
+		[]any{Key(key), sqlkit.Label(key), int64(t), f.Strict, AdmitWait.Milliseconds()}, &top, new(string))
+	switch {
+	case Code(err) == LockNotAvailable:
+		err = fmt.Errorf("another transaction has admitted a token and has not ended yet; its process may be paused or hang; "+
+			"to let the server end such transactions, set idle_in_transaction_session_timeout in the connection URL: %w", err)
+	case err != nil:
+		err = Explain(err)
+	case top == nil:
+		stale := &fencelock.StaleError{Name: name, Have: t}
+		err = QueryRow(ctx, f.Tx, f.Tables.SQL(leastAdmitted), []any{Key(key), f.Strict}, &stale.Want)
+		if err == nil {
+			return stale
+		}
+	case !*top:
+		err = errNested
+	default:
+		return nil
+	}
+	return fmt.Errorf("fencelock: fence %q: %w", name, err)
+}
+
+// StaleOrMissing is pg.StaleOrMissing. query and args are the caller's.
+func StaleOrMissing(ctx context.Context, tx Querier, name string, t fencelock.Token, query string, args []any) error {
+	var have *int64
+	found := false
+	err := tx.Query(ctx, query, args, func(row Scanner) error {
+		if found {
+			return nil // the first row counts
+		}
+		found = true
+		return row.Scan(&have)
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("fencelock: %q: %w", name, err)
+	case !found:
+		return fmt.Errorf("fencelock: %q: %w", name, sqlkit.ErrNoRow)
+	case have == nil:
+		return fmt.Errorf("fencelock: %q: the fence token of the row is NULL, so no comparison can match it; declare the column NOT NULL DEFAULT 0", name)
+	}
+	return sqlkit.Classify(name, t, fencelock.Token(*have))
+}

@@ -1,0 +1,136 @@
+package pgstore
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"fmt"
+	"slices"
+
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+var (
+	//go:embed migrations/1_tables.sql
+	createTables Statement
+	//go:embed migrations/2_lease_columns.sql
+	addLeaseColumns Statement
+	//go:embed migrations/3_session_tables.sql
+	createSessionTables Statement
+)
+
+// step is a migration. Released steps never change, and each can be repeated. The catalog shows
+// which of them are needed, so tables from pg/schema.sql or another tool need no record of a version.
+type step struct {
+	what   string
+	sql    Statement
+	needed func(catalog) bool
+}
+
+var steps = []step{
+	{"create the tables for locks and fences", createTables, lacks(locksTable, rowsTable, fencesTable)},
+	{"add the columns of format 2", addLeaseColumns, func(c catalog) bool { return !c[locksTable].format2 }},
+	{"create the tables for session locks", createSessionTables, lacks(boundTable, epochTable, queuesTable)},
+}
+
+// catalog describes the tables that exist.
+type catalog map[table]found
+
+type found struct {
+	schema  string
+	format2 bool // for locksTable
+}
+
+func lacks(tables ...table) func(catalog) bool {
+	return func(c catalog) bool {
+		return slices.ContainsFunc(tables, func(name table) bool { return c[name].schema == "" })
+	}
+}
+
+// describeTable returns the schema of the table $1 and whether it has the lease columns of format 2,
+// or no row.
+const describeTable = `
+SELECT n.nspname::text, 7 = (SELECT count(*) FROM pg_attribute a WHERE a.attrelid = c.oid AND (
+	a.attname IN ('session_holder', 'ttl', 'holder', 'shared', 'queue', 'cancelled')
+	OR a.attname = 'released' AND a.atttypid = 'uuid[]'::regtype))
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = to_regclass($1::text)`
+
+// beginMigration lets one process migrate at a time; the number is that of all released versions.
+// The timeouts of the role may be too short to wait for another process, and a stricter isolation
+// level would hide what that process has done.
+var beginMigration = fmt.Sprintf(`BEGIN ISOLATION LEVEL READ COMMITTED;
+SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0; SELECT pg_advisory_xact_lock(%d)`,
+	sqlkit.KeyOf("fencelock: migrate").Int64())
+
+// Migrations is pg.Migrations.
+func (t *Tables) Migrations() []string {
+	all := make([]string, len(steps))
+	for i, s := range steps {
+		all[i] = t.SQL(s.sql)
+	}
+	return all
+}
+
+// Migrate is pg.Migrate. It runs the steps that are needed in one transaction, and then reports them.
+func (d *DB) Migrate(ctx context.Context, report func(step string)) error {
+	var done []string
+	err := d.once(ctx, func(c Conn) (err error) {
+		done, err = d.migrate(ctx, c)
+		return err
+	})
+	switch {
+	case Code(err) == InvalidSchema:
+		return fmt.Errorf("the schema does not exist; create the schema first: %w", err)
+	case err != nil:
+		return Explain(err)
+	}
+	for _, description := range done {
+		report(description)
+	}
+	return nil
+}
+
+func (d *DB) migrate(ctx context.Context, c Conn) (done []string, err error) {
+	if err = c.Exec(ctx, beginMigration); err != nil {
+		return nil, err
+	}
+	existing, err := d.readCatalog(ctx, c.Unprepared())
+	if err != nil {
+		return nil, err
+	}
+	// A table that exists keeps its schema, and a missing one joins the others. Without a schema,
+	// CREATE TABLE would use the first of the search_path, and hide a live table in a later one.
+	home := d.tables.schema
+	for _, name := range slices.Backward(allTables) {
+		home = cmp.Or(existing[name].schema, home)
+	}
+	names := replacer(func(name table) string {
+		return location{cmp.Or(existing[name].schema, home), d.tables.prefix}.quote(name)
+	})
+	for i, s := range steps {
+		if !s.needed(existing) {
+			continue
+		}
+		description := fmt.Sprintf("step %d: %s", i+1, s.what)
+		if err = c.Exec(ctx, names.Replace(string(s.sql))); err != nil {
+			return nil, fmt.Errorf("%s: %w", description, err)
+		}
+		done = append(done, description)
+	}
+	return done, c.Exec(ctx, "COMMIT")
+}
+
+func (d *DB) readCatalog(ctx context.Context, q Querier) (catalog, error) {
+	existing := catalog{}
+	for _, name := range allTables {
+		var f found
+		err := q.Query(ctx, describeTable, []any{d.tables.quote(name)}, func(row Scanner) error {
+			return row.Scan(&f.schema, &f.format2)
+		})
+		if err != nil {
+			return nil, err
+		}
+		existing[name] = f
+	}
+	return existing, nil
+}

@@ -1,0 +1,89 @@
+package pgstore
+
+import (
+	"context"
+
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// pruneLocks looks at the next thousand names after a key, and deletes those that nobody has used
+// for a week. It returns how many these were, and the last key of the thousand, or null if there are
+// no more.
+//
+// $1 the key; keys are hexadecimal here
+const pruneLocks Statement = `
+WITH page (last) AS MATERIALIZED (
+	SELECT key FROM fencelock_locks WHERE key > decode($1::text, 'hex') ORDER BY key OFFSET 999 LIMIT 1
+), old AS MATERIALIZED (
+	SELECT key FROM fencelock_locks
+	WHERE ` + onPage + `
+		AND token < (extract(epoch FROM clock_timestamp() - interval '168 hours') * 1000000)::bigint
+		AND (owner IS NULL OR expires_at <= clock_timestamp())
+		-- A session may have held the lock for longer than that. Break needs the row to find the session.
+		AND ('x' || encode(substr(key, 1, 8), 'hex'))::bit(64)::bigint <> ALL (ARRAY(
+			SELECT (classid::bigint << 32) | objid::bigint FROM pg_locks
+			WHERE locktype = 'advisory' AND objsubid = 1 AND database = ` + ThisDatabase + `))
+		AND key <> ALL (ARRAY(
+			SELECT key FROM fencelock_rows r JOIN pg_locks a ON a.transactionid = r.xmax WHERE ` + onPage + `))
+	FOR UPDATE SKIP LOCKED
+), counters AS (
+	DELETE FROM fencelock_locks l USING old WHERE l.key = old.key RETURNING l.key
+)
+SELECT (SELECT count(*) FROM counters), (SELECT encode(last, 'hex') FROM page)`
+
+// pruneRows does the same for the rows of NewRow. It deletes those that have no counter, and counts
+// none.
+const pruneRows Statement = `
+WITH page (last) AS MATERIALIZED (
+	SELECT key FROM fencelock_rows WHERE key > decode($1::text, 'hex') ORDER BY key OFFSET 999 LIMIT 1
+), unused AS MATERIALIZED (
+	SELECT r.key FROM fencelock_rows r
+	WHERE ` + onPage + ` AND NOT EXISTS (SELECT FROM fencelock_locks l WHERE l.key = r.key)
+	FOR UPDATE OF r SKIP LOCKED -- a row that is locked is in use
+), deleted AS (
+	DELETE FROM fencelock_rows r USING unused WHERE r.key = unused.key
+)
+SELECT 0::bigint, (SELECT encode(last, 'hex') FROM page)`
+
+const onPage Statement = `key > decode($1::text, 'hex') AND key <= coalesce((SELECT last FROM page), decode(repeat('ff', 32), 'hex'))`
+
+// pruneQueues forgets the ends of the queues. At worst, somebody who comes now overtakes those who
+// are waiting.
+const pruneQueues Statement = `DELETE FROM fencelock_queues`
+
+// Prune is pg.Prune. It uses many short statements, so that no name is locked for long. If the server
+// ends one because of a timeout, it would probably do so again, so Prune returns the error.
+func (d *DB) Prune(ctx context.Context) (total int64, err error) {
+	err = d.once(ctx, func(c Conn) error {
+		for _, s := range []Statement{pruneLocks, pruneRows} {
+			for after := new(string); after != nil; {
+				var n int64
+				args := []any{*after}
+				failure := sqlkit.Retry(ctx, IsConflict, func() error {
+					return QueryRow(ctx, c.Unprepared(), d.tables.SQL(s), args, &n, &after)
+				})
+				if failure != nil {
+					return failure
+				}
+				total += n
+			}
+		}
+		return sqlkit.Retry(ctx, IsConflict, func() error { return c.Exec(ctx, d.tables.SQL(pruneQueues)) })
+	})
+	return total, Explain(err)
+}
+
+// once runs f on a connection of the pool. After an error the connection is not used again: it may
+// be read-only, or in a transaction.
+func (d *DB) once(ctx context.Context, f func(Conn) error) error {
+	c, err := d.conn(ctx)
+	if err != nil {
+		return err
+	}
+	if err = f(c); err != nil {
+		c.Discard()
+		return err
+	}
+	c.Release()
+	return nil
+}

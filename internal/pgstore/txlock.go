@@ -1,0 +1,85 @@
+package pgstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// waitForTxLock and tryTxLock return whether the transaction has the advisory lock $1, and whether
+// the server is CockroachDB.
+const (
+	waitForTxLock = `SELECT pg_advisory_xact_lock($1::bigint) IS NOT NULL, version() LIKE 'CockroachDB%'`
+	tryTxLock     = `SELECT pg_try_advisory_xact_lock($1::bigint), version() LIKE 'CockroachDB%'`
+)
+
+// raiseCounterInTx leaves the caller's synchronous_commit alone. It returns the token, whether the
+// transaction is without a savepoint, and whether it may miss what an earlier holder has written.
+//
+// Under REPEATABLE READ and SERIALIZABLE, the snapshot is older than the lock. A TxLock that has
+// committed since then has changed this row in the same commit as its data, so the statement fails
+// with 40001. A session lock changes the row before its holder writes, so the snapshot may show the
+// grant and not the data.
+//
+// $1 key, $2 label
+const raiseCounterInTx Statement = `
+INSERT INTO fencelock_locks AS l (key, name, token)
+VALUES ($1::bytea, $2::text, greatest(` + Clock + `, ` + EpochStart + `))
+ON CONFLICT (key) DO UPDATE SET token = greatest(l.token + 1, EXCLUDED.token)
+RETURNING token, xmin = pg_current_xact_id()::xid,
+	session IS NOT NULL AND current_setting('transaction_isolation') NOT LIKE 'read%'`
+
+var errIsolation = errors.New("session locks have used this name, so TxLock needs the isolation level READ COMMITTED; " +
+	"otherwise the transaction may not see what their holders have committed; " +
+	"begin it with pgx.ReadCommitted or sql.LevelReadCommitted")
+
+// TxLock is pg.TxLock. tx must not prepare statements: there may be a pooler. function is the name
+// of the caller for errors, such as "pg.TxLock", and set has the options Prefix and Wait.
+func TxLock(ctx context.Context, function string, tx Querier, tables *Tables, set option.Set, name string) (int64, error) {
+	if set.Given(option.Wait) && set.Wait > 0 {
+		return 0, fmt.Errorf("fencelock: %s: option Wait(%v) is not allowed here, only Wait(0); to limit the wait, give ctx a deadline", function, set.Wait)
+	}
+	if err := lease.CheckName(name); err != nil {
+		return 0, err
+	}
+	token, err := txLock(ctx, tx, tables, set.Prefix+name, !set.Given(option.Wait))
+	if errors.Is(err, fencelock.ErrHeld) {
+		return 0, &fencelock.HeldError{Name: name}
+	}
+	if err != nil {
+		return 0, fmt.Errorf("fencelock: lock %q in a transaction: %w", name, Explain(err))
+	}
+	return token, nil
+}
+
+// txLock takes the advisory lock before it raises the counter, so that the tokens rise in the order
+// of the holders.
+func txLock(ctx context.Context, tx Querier, tables *Tables, key string, wait bool) (token int64, err error) {
+	lock := tryTxLock
+	if wait {
+		lock = waitForTxLock
+	}
+	var locked, cockroach, top, oldData bool
+	switch err = QueryRow(ctx, tx, lock, []any{sqlkit.KeyOf(key).Int64()}, &locked, &cockroach); {
+	case err != nil:
+		return 0, err
+	case cockroach:
+		return 0, ErrCockroachDB
+	case !locked:
+		return 0, fencelock.ErrHeld
+	}
+	switch err = QueryRow(ctx, tx, tables.SQL(raiseCounterInTx), []any{Key(key), sqlkit.Label(key)}, &token, &top, &oldData); {
+	case err != nil:
+		return 0, err
+	case !top:
+		return 0, errNested // the lock, too, would end with the savepoint
+	case oldData:
+		return 0, errIsolation
+	}
+	return token, nil
+}
