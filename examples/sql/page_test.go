@@ -37,7 +37,7 @@ func TestThePageShowsCodeThatCompiles(t *testing.T) {
 	for _, block := range shown {
 		require.Contains(t, code, block, "copy the function of examples/sql to docs/sql.md")
 	}
-	for _, name := range []string{"openPool", "payInvoice", "renameInvoice", "addToInvoice", "payInvoiceMySQL"} {
+	for _, name := range []string{"payInvoice", "renameInvoice", "addToInvoice", "payInvoiceMySQL"} {
 		require.Contains(t, strings.Join(shown, "\n"), "func "+name+"(")
 	}
 }

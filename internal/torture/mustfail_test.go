@@ -86,7 +86,7 @@ var sabotages = []sabotage{
 	},
 	{
 		"tokens after a crash ignore the bound", "./pg", "TestTokensRiseThroughCrashesAlthoughTheClockGoesBack",
-		[]edit{{"pg/token.go", "SELECT true, b.bound, b.bound FROM seen,", "SELECT true, 0, b.bound FROM seen,"}},
+		[]edit{{"pg/token.go", "SELECT true, b.bound, b.bound FROM (", "SELECT true, 0, b.bound FROM ("}},
 	},
 }
 
