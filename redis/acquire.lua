@@ -1,7 +1,8 @@
 -- Gives a lock to an attempt if it is free. If it is not, the attempt can wait in the queue.
 --
 -- KEYS: lock, state, queue, cancelled (see the package comment)
--- ARGV: attempt, TTL in ms, number of tokens, the token that they must exceed; to wait also: mode (see queue.go), and the channel
+-- ARGV: attempt, TTL in ms, number of tokens, the token that they must exceed, the retention in ms;
+--       to wait also: mode (see queue.go), and the channel
 --
 -- Replies:
 --   granted FIRST LAST      the tokens
@@ -12,7 +13,7 @@
 --   ahead NOW              the token that they must exceed is more than a day ahead of the server
 --   full                   Lua's numbers cannot hold the next token
 local lock, state, queue, cancelled = unpack(KEYS)
-local attempt, ttl, count, min, mode, channel = unpack(ARGV)
+local attempt, ttl, count, min, retention, mode, channel = unpack(ARGV)
 
 local value = redis.call('GET', lock) -- fails if the key is anything but a string
 
@@ -30,19 +31,21 @@ if redis.call('EXISTS', cancelled) == 1 then return 'cancelled' end
 
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
-local counter, previousHolder = unpack(redis.call('HMGET', state, 'counter', 'holder'))
-if min + 0 > math.max(counter or 0, now) + 86400000000 then return string.format('ahead %.0f', now) end
+local counter, previousHolder, silent = unpack(redis.call('HMGET', state, 'counter', 'holder', 'silent'))
+if min + 0 > math.max(counter or 0, now) + MAX_AHEAD then return string.format('ahead %.0f', now) end
 
 local entry = mode and table.concat({attempt, mode, ttl, count, min, channel}, ' ')
 if value then
   local left = redis.call('PTTL', lock)
-  if not (string.find(value, '^%x+:%d+:%d+') or string.find(value, '^kept:%d+') or string.find(value, '^shared:%d+')) then
+  local owner, first, last = string.match(value .. ':', '^(%w+):(%d+):(%d+)[+:]') -- as valueOf in driver.go
+  if not (owner and #first == #last and (#owner == 32 or owner == 'kept' or owner == 'shared')) then
     redis.call('DEL', queue) -- a client that uses SET NX has the lock, and will not pass it on
     return 'held ' .. left .. ' ' .. value
   end
   if mode ~= 'reserve' and (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) == 0 then return 'unheard ' .. left .. ' ' .. value end
   local place = redis.call('LPOS', queue, entry) or redis.call('RPUSH', queue, entry) - 1
   redis.call('PEXPIRE', queue, 60000) -- those who wait ask much more often
+  if silent and string.sub(silent, 1, 32) == attempt then redis.call('HDEL', state, 'silent') end -- see share.lua
   if string.sub(value, -1) ~= '+' then redis.call('APPEND', lock, '+') end -- tells release.lua that somebody is waiting
   return 'queued ' .. left .. ' ' .. place .. ' ' .. value
 end
@@ -65,11 +68,9 @@ if last >= 2^53 then return 'full' end
 if previousHolder then redis.call('HSET', state, 'lost', previousHolder) end
 local firstText, lastText = string.format('%.0f', first), string.format('%.0f', last) -- slow, so only once
 redis.call('HSET', state, 'counter', lastText, 'holder', firstText)
--- The state expires 7 days after the last grant, or up to 3 hours later. So it is not extended each time. The time is formatted
--- because Redis 7.2 would send some round numbers as 1.79e+12 (redis#13113).
-if not counter or math.floor(last / 1e10) > math.floor(counter / 1e10) then
-  redis.call('PEXPIREAT', state, string.format('%.0f', last / 1000 + 614800000))
-end
+-- The time is formatted because Redis 7.2 would send some round numbers as 1.79e+12 (redis#13113).
+redis.call('PEXPIREAT', state, string.format('%.0f', last / 1000 + retention))
+if mode == 'share' then redis.call('HSET', state, 'reader', attempt) end
 
 -- The lock comes last, because Redis keeps what a script has written before it failed.
 redis.call('SET', lock, attempt .. ':' .. firstText .. ':' .. lastText, 'PX', ttl)

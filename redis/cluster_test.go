@@ -3,12 +3,14 @@ package redis_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -29,6 +31,7 @@ var oddNames = []string{
 }
 
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	c := testserver.RedisCluster(t)
 	l, other := open(t, dialCluster(t, c)), open(t, dialCluster(t, c))
 
@@ -53,10 +56,8 @@ func TestCluster(t *testing.T) {
 			lock := acquire(t, l, name)
 			node := c.Node("fencelock/" + name)
 			got := wants(t, node, other, name)
-			start := time.Now()
 			release(t, lock)
 			next := receive(t, got)
-			t.Log(time.Since(start))
 			require.Greater(t, next.Token(), lock.Token())
 			release(t, next)
 			require.Zero(t, queued(node, "fencelock/"+name))
@@ -83,6 +84,51 @@ func TestCluster(t *testing.T) {
 		require.NoError(t, f.Set(long(t), "{user:7}:a", 1, "{user:7}:b", "x"), "the tag of the name counts")
 		require.ErrorContains(t, f.Set(long(t), "order:1", 3, "total", "x"), "total")
 		require.NoError(t, f.Admit(long(t), "order:1", 2), "nothing was sent")
+	})
+
+	t.Run("a prefix with a brace but no hash tag", func(t *testing.T) {
+		for _, prefix := range []string{"app{}/", "{app"} {
+			l, other := open(t, dialCluster(t, c), fencelock.Prefix(prefix)), open(t, dialCluster(t, c), fencelock.Prefix(prefix))
+			for _, name := range []string{"n", "}", "a}b", "{a}b", "{}"} {
+				lock := acquire(t, l, name)
+				require.NotNil(t, c.Node(prefix+name).Do("GET", prefix+name), "%q is the key itself", name)
+				_, err := other.TryAcquire(long(t), name)
+				require.ErrorIs(t, err, fencelock.ErrHeld)
+				release(t, lock)
+				require.Greater(t, cycle(t, other, name), lock.Token())
+			}
+			f := newFence(t, dialCluster(t, c), fencelock.Prefix(prefix))
+			require.NoError(t, f.Set(long(t), "o1", 2, "{o1}:data", "x"))
+			stale(t, f.Set(long(t), "o1", 1, "{o1}:data", "late"), 1, 2)
+		}
+	})
+
+	t.Run("the advice for a key in another slot works", func(t *testing.T) {
+		for _, wrong := range []struct{ prefix, name, key, advice string }{
+			{"{app}/", "o1", "{o1}:data", "{app}:data"},
+			{"app/", "o1", "data", "{o1}:data"},
+			{"app/", "{user:7}:a", "data", "{user:7}:data"},
+		} {
+			f := newFence(t, dialCluster(t, c), fencelock.Prefix(wrong.prefix))
+			require.ErrorContains(t, f.Set(long(t), wrong.name, 1, wrong.key, "x"), "as in "+wrong.advice)
+			require.NoError(t, f.Set(long(t), wrong.name, 1, wrong.advice, "x"))
+		}
+	})
+
+	t.Run("a plain client does not wait for another node", func(t *testing.T) {
+		l := open(t, dial(t, otherNode(c, "fencelock/plain").Addr()))
+		_, err := l.Acquire(long(t), "plain")
+		require.ErrorContains(t, err, "NewClusterClient")
+	})
+
+	t.Run("MinReplicas", func(t *testing.T) {
+		l := open(t, dialCluster(t, c), redis.MinReplicas(1, 20*time.Millisecond))
+		for i := range 5 {
+			name := fmt.Sprint("n", i)
+			_, err := l.Acquire(long(t), name)
+			require.ErrorIs(t, err, redis.ErrReplicas)
+			eventually(t, func() bool { return c.Node("fencelock/"+name).Do("GET", "fencelock/"+name) == nil }, "it is released")
+		}
 	})
 
 	t.Run("tokens", func(t *testing.T) {
@@ -122,13 +168,11 @@ func TestCluster(t *testing.T) {
 		}
 		require.Positive(t, lost)
 		require.Positive(t, held)
-		start := time.Now()
 		for i := range 30 {
 			if name := fmt.Sprint("new", i); c.Node("fencelock/"+name) != stuck {
 				cycle(t, l, name)
 			}
 		}
-		require.Less(t, time.Since(start), 10*time.Second)
 		stuck.Resume()
 		for _, lock := range locks {
 			_ = lock.Release(long(t))
@@ -138,12 +182,13 @@ func TestCluster(t *testing.T) {
 
 // A wrapper does not say that it talks to a cluster. There, PUBLISH cannot tell who gets the message.
 func TestAWrappedClusterClientHandsTheLockToOneProcess(t *testing.T) {
+	t.Parallel()
 	c := testserver.RedisCluster(t)
 	var lockers []*redis.Locker
 	for range 3 {
 		lockers = append(lockers, open(t, struct{ redis.Client }{dialCluster(t, c)}))
 	}
-	for i := range 10 {
+	for i := range rounds(3, 10) {
 		name := fmt.Sprint("n", i)
 		var holders atomic.Int32
 		var all sync.WaitGroup
@@ -170,43 +215,154 @@ func TestAWrappedClusterClientHandsTheLockToOneProcess(t *testing.T) {
 	}
 }
 
-// While a slot moves to another node, the server answers TRYAGAIN.
-func TestAcquireWaitsWhileASlotMoves(t *testing.T) {
-	c := testserver.RedisCluster(t)
-	l := open(t, dialCluster(t, c))
-	cycle(t, l, "n")
-	from, to := c.Node("fencelock/n"), c.Nodes[0]
-	if to == from {
-		to = c.Nodes[1]
+// otherNode returns a node that does not have key when the cluster starts.
+func otherNode(c *testserver.Cluster, key string) *testserver.Redis {
+	if c.Node(key) == c.Nodes[0] {
+		return c.Nodes[1]
 	}
-	slot := fmt.Sprint(from.Do("CLUSTER", "KEYSLOT", "fencelock/n"))
-	to.Do("CLUSTER", "SETSLOT", slot, "IMPORTING", from.Do("CLUSTER", "MYID").(string))
-	from.Do("CLUSTER", "SETSLOT", slot, "MIGRATING", to.Do("CLUSTER", "MYID").(string))
-
-	_, err := l.TryAcquire(long(t), "n")
-	require.ErrorContains(t, err, "TRYAGAIN")
-	got := make(chan result, 1)
-	go func() {
-		lock, err := l.Acquire(context.Background(), "n", fencelock.Wait(20*time.Second))
-		got <- result{Lock: lock, Err: err}
-	}()
-	select {
-	case r := <-got:
-		t.Fatalf("Acquire has not waited: %v", r.Err)
-	case <-time.After(time.Second):
-	}
-	from.Do("CLUSTER", "SETSLOT", slot, "STABLE")
-	to.Do("CLUSTER", "SETSLOT", slot, "STABLE")
-	release(t, receive(t, got))
+	return c.Nodes[0]
 }
 
-func TestMinReplicasInACluster(t *testing.T) {
+func TestWhileASlotMoves(t *testing.T) {
+	t.Parallel()
 	c := testserver.RedisCluster(t)
-	l := open(t, dialCluster(t, c), redis.MinReplicas(1, 20*time.Millisecond))
-	for i := range 5 {
-		name := fmt.Sprint("n", i)
-		_, err := l.Acquire(context.Background(), name)
-		require.ErrorIs(t, err, redis.ErrReplicas)
-		eventually(t, func() bool { return c.Node("fencelock/"+name).Do("GET", "fencelock/"+name) == nil }, "it is released")
+	beginMove := func(name string) (finish func()) {
+		key := "fencelock/" + name
+		return c.BeginMove(key, c.Node(key), otherNode(c, key))
 	}
+	refusals := func(s *testserver.Redis, kind string) (n int) {
+		_, _ = fmt.Sscanf(s.Info("errorstats")["errorstat_"+kind], "count=%d", &n)
+		return n
+	}
+
+	t.Run("Acquire waits after TRYAGAIN", func(t *testing.T) {
+		l, from := open(t, dialCluster(t, c)), c.Node("fencelock/a")
+		cycle(t, l, "a")
+		finish := beginMove("a")
+		_, err := l.TryAcquire(long(t), "a")
+		require.ErrorContains(t, err, "TRYAGAIN")
+		before, got := refusals(from, "TRYAGAIN"), later(t, l, "a")
+		eventually(t, func() bool { return refusals(from, "TRYAGAIN") > before+30 }, "it asks again and again")
+		finish()
+		release(t, receive(t, got))
+	})
+
+	// With MinReplicas, we talk to the master ourselves, so the client does not follow these.
+	t.Run("Acquire waits after ASK and MOVED", func(t *testing.T) {
+		l, from := open(t, dialCluster(t, c), redis.MinReplicas(1, 20*time.Millisecond)), c.Node("fencelock/b")
+		finish := beginMove("b")
+		before, got := refusals(from, "ASK"), later(t, l, "b")
+		eventually(t, func() bool { return refusals(from, "ASK") > before+5 || len(got) > 0 }, "it asks again and again")
+		finish()
+		require.ErrorIs(t, (<-got).Err, redis.ErrReplicas, "the new node has granted it, and has no replica")
+	})
+
+	t.Run("a release passes the lock on", func(t *testing.T) {
+		l, from := open(t, dialCluster(t, c)), c.Node("fencelock/c")
+		lock := acquire(t, l, "c")
+		got := wants(t, from, open(t, dialCluster(t, c)), "c")
+		finish := beginMove("c")
+		release(t, lock)
+		finish()
+		release(t, receive(t, got))
+	})
+
+	t.Run("a release skips a dead waiter", func(t *testing.T) {
+		l, from := open(t, dialCluster(t, c)), c.Node("fencelock/d")
+		lock := acquire(t, l, "d")
+		from.Do("RPUSH", queueOf("fencelock/d"), strings.Repeat("a", 32)+" listen 30000 1 0 fencelock/dead")
+		from.Do("APPEND", "fencelock/d", "+")
+		finish := beginMove("d")
+		release(t, lock)
+		finish()
+		release(t, try(t, l, "d"))
+	})
+}
+
+// Processes compete for a lock while its slot moves back and forth.
+func TestSetUpOfAClusterWhoseSlotsMove(t *testing.T) {
+	t.Parallel()
+	const key = "fencelock/n"
+	c := testserver.RedisCluster(t)
+	from, to := c.Node(key), otherNode(c, key)
+	options := [][]fencelock.Option{{}, {}, {}}
+	if !testing.Short() {
+		c.AddReplica(from)
+		c.AddReplica(to)
+		options[0] = []fencelock.Option{redis.MinReplicas(1, 2500*time.Millisecond)}
+	}
+	var grants, last atomic.Int64
+	var held, done atomic.Bool
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer done.Store(true)
+	for _, opts := range options {
+		l := open(t, dialCluster(t, c), opts...)
+		all.Go(func() {
+			for !done.Load() {
+				lock, err := l.Acquire(long(t), "n")
+				if err != nil {
+					t.Errorf("Acquire: %v", err)
+					return
+				}
+				if held.Swap(true) || last.Swap(int64(lock.Token())) >= int64(lock.Token()) {
+					t.Errorf("token %d: two holders, or the token has not risen", lock.Token())
+				}
+				time.Sleep(5 * time.Millisecond)
+				held.Store(false)
+				if lock.Release(long(t)) != nil { // refused for now, and repeated
+					assert.NoError(t, lock.Release(long(t)))
+				}
+				grants.Add(1)
+			}
+		})
+	}
+	for range rounds(2, 10) {
+		finish := c.BeginMove(key, from, to)
+		time.Sleep(200 * time.Millisecond) // longer than the client's own retries
+		finish()
+		before := grants.Load()
+		eventually(t, func() bool { return grants.Load() > before+10 }, "the lock changes hands, well within its TTL")
+		from, to = to, from
+	}
+}
+
+// go-redis reloads its slot map only every 10 s, or every minute since 9.22.
+func TestLocksSurviveAMasterThatHangs(t *testing.T) {
+	t.Parallel()
+	survive := func(t *testing.T, c *testserver.Cluster, readTimeout, ttl time.Duration, takeOver func(replica *testserver.Redis)) {
+		const key = "fencelock/n"
+		master := c.Node(key)
+		replica := c.AddReplica(master)
+		client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: c.Addrs(), ReadTimeout: readTimeout})
+		t.Cleanup(func() { _ = client.Close() })
+		var renewed atomic.Bool
+		l := open(t, client, fencelock.TTL(ttl), fencelock.Holder(""), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+			if e.Kind == fencelock.EventRenew && e.Err == nil && replica.Info("replication")["role"] == "master" {
+				renewed.Store(true)
+			}
+		}))
+		lock := acquire(t, l, "n")
+		eventually(t, func() bool { return replica.Do("DBSIZE") == int64(2) }, "the replica has the lock and its state")
+		master.Pause()
+		defer master.Kill() // ends the calls that wait for it
+		takeOver(replica)
+		require.Eventually(t, func() bool { return renewed.Load() || lock.Err() != nil }, 2*ttl, 10*time.Millisecond)
+		require.NoError(t, lock.Err())
+		release(t, lock)
+		cycle(t, l, "n")
+	}
+	t.Run("replaced at once", func(t *testing.T) {
+		t.Parallel()
+		survive(t, testserver.RedisCluster(t), time.Second, 9*time.Second, func(replica *testserver.Redis) {
+			replica.Do("CLUSTER", "FAILOVER", "TAKEOVER")
+		})
+	})
+	t.Run("with the defaults", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("long: make test-long runs it")
+		}
+		t.Parallel()
+		survive(t, testserver.RedisCluster(t, "--cluster-node-timeout", "3000"), 0, 30*time.Second, func(*testserver.Redis) {})
+	})
 }

@@ -15,6 +15,7 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartRedis(t)
 	broken := testserver.StartRedis(t)
 	broken.Do("ACL", "SETUSER", "default", "-@scripting")
@@ -49,6 +50,8 @@ func runConformance(t *testing.T, server, broken *testserver.Redis, connect func
 		Commands: func(testing.TB) int { return server.Calls("EVAL", "EVALSHA", "SUBSCRIBE") },
 		TTL:      2 * time.Second,
 		Queues:   true,
+		Features: locktest.MinHold | locktest.Holder | locktest.Shared,
+		Scope:    locktest.ScopeDriver,
 		Worker:   func(testing.TB) *exec.Cmd { return locktest.Self(addrEnv + "=" + server.Addr()) },
 	})
 }
@@ -70,11 +73,13 @@ func residue(server *testserver.Redis) (left []string) {
 }
 
 func TestFenceConformance(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	locktest.RunFence(t, func(t testing.TB) fencelock.Fence { return newFence(t, dial(t, s.Addr())) })
 }
 
 func TestTokensConformance(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	locktest.RunTokens(t, func(t testing.TB) fencelock.TokenSource {
 		source, err := redis.NewTokens(dial(t, s.Addr()))

@@ -4,26 +4,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
-	goredis "github.com/redis/go-redis/v9"
-
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
 // driver implements lease.Driver, lease.Keeper, lease.Queuer (queue.go), lease.Sharer (share.go), lease.Inspector
 // (inspect.go) and lease.Idler.
 type driver struct {
-	node     *redisnode.Node
-	prefix   string
-	replicas replicas
-	inbox    *inbox
+	node      *redisnode.Node
+	prefix    string
+	retention string // in ms, see Retention
+	replicas  replicas
+	inbox     *inbox
 
 	warn        func(ctx context.Context, name string, err error) // nil if nobody observes
 	checkPolicy sync.Once
@@ -46,8 +45,8 @@ type answer struct {
 // ask tries to get a lock, or a share of it. mode says how to wait in the queue, if at all; see queue.go.
 func (d *driver) ask(ctx context.Context, r lease.Request, mode string) (answer, error) {
 	switch {
-	case strings.HasSuffix(r.Key, reserved):
-		return answer{}, lease.Unfit(fmt.Errorf("redis: the key %q is reserved, because the names of our own keys end with %q; use another name", r.Key, reserved))
+	case isReserved(r.Key):
+		return answer{}, lease.Unfit(option.Invalid(fmt.Errorf("redis: the key %q is reserved for the data of another lock or fence; use another name", r.Key)))
 	case r.Min >= maxToken:
 		return answer{}, lease.Unfit(fmt.Errorf("redis: MinToken(%d) is more than a day ahead of the server; check where the number comes from", r.Min))
 	case r.Shared:
@@ -59,7 +58,7 @@ func (d *driver) ask(ctx context.Context, r lease.Request, mode string) (answer,
 // acquire runs acquire.lua.
 func (d *driver) acquire(ctx context.Context, r lease.Request, mode string) (answer, error) {
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.cancelledKey(r)}
-	args := []string{r.Attempt, millis(r.TTL), strconv.Itoa(max(1, r.Tokens)), r.Min.String()}
+	args := []string{r.Attempt, millis(r.TTL), strconv.Itoa(max(1, r.Tokens)), r.Min.String(), d.retention}
 	if mode != noQueue {
 		args = append(args, mode, d.inbox.channel)
 	}
@@ -82,7 +81,7 @@ func answerOf(res redisnode.Result, r lease.Request) (answer, error) {
 	switch {
 	case res.Unsent:
 		return answer{}, lease.Definite(err)
-	case goredis.HasErrorPrefix(err, "TRYAGAIN"): // a cluster is moving the keys to another node
+	case redisnode.IsMoving(err):
 		return answer{}, lease.Temporary(err)
 	case err != nil:
 		return answer{}, err
@@ -174,7 +173,7 @@ func (d *driver) Release(ctx context.Context, r lease.Request, g lease.Grant) er
 	if mayComeBack {
 		keys = append(keys, d.cancelledKey(r))
 	}
-	res := d.node.Run(ctx, releaseScript.Call(keys, owner(r.Attempt, g.First)))
+	res := d.node.Run(ctx, releaseScript.Call(keys, owner(r.Attempt, g.First), d.retention))
 	return final(res, leaseError(res, "released"))
 }
 
@@ -184,7 +183,8 @@ func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left 
 	if mayComeBack, _ := g.State.(bool); mayComeBack {
 		keys = append(keys, d.cancelledKey(r))
 	}
-	res := d.node.Run(ctx, keepScript.Call(keys, owner(r.Attempt, g.First), millis(left+time.Millisecond)))
+	ms := strconv.FormatInt(left.Milliseconds()+1, 10) // rounded up
+	res := d.node.Run(ctx, keepScript.Call(keys, owner(r.Attempt, g.First), ms, d.retention))
 	if words, err := res.Words(1); err == nil && words[0] == "lost" {
 		return d.Release(ctx, r, g) // finds out whether an earlier call has released the lock
 	}
@@ -199,24 +199,17 @@ func (d *driver) Undo(ctx context.Context, r lease.Request) error {
 		}
 	}
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.cancelledKey(r)}
-	res := d.node.Run(ctx, releaseScript.Call(keys, owner(r.Attempt, 0)))
+	res := d.node.Run(ctx, releaseScript.Call(keys, owner(r.Attempt, 0), d.retention))
 	if res.Err == nil {
 		d.inbox.removeFailed(r.Attempt)
 	}
 	return final(res, res.Err)
 }
 
-// acceptsNoWrites reports whether err comes from a server that accepts no writes for a while: in a planned failover, when it
-// cannot save its data, and when it has too few replicas.
-func acceptsNoWrites(err error) bool {
-	return slices.ContainsFunc([]string{"READONLY", "MISCONF", "NOREPLICAS"}, func(prefix string) bool { return goredis.HasErrorPrefix(err, prefix) })
-}
-
-// final marks err if the server would only repeat it, or if the user has closed the client. A server that accepts no writes for
-// a while still has the lock or the place in the queue, so the call must be repeated.
+// final marks err if it is of no use to repeat the call. After any other error, the server may still
+// have the lock or the place in the queue.
 func final(res redisnode.Result, err error) error {
-	refused := redisnode.IsAnswer(res.Err) && !acceptsNoWrites(res.Err)
-	if refused || errors.Is(res.Err, goredis.ErrClosed) {
+	if redisnode.IsFinal(res.Err) {
 		return lease.Final(err)
 	}
 	return err
@@ -256,14 +249,19 @@ type value struct {
 const (
 	ownerShared = "shared" // see share.lua
 	ownerKept   = "kept"   // see keep.lua
+
+	attemptLength = 32
 )
 
 // valueOf reads what the last words of a reply say about a lock. The holder's text may contain spaces.
 func valueOf(words []string) value {
 	text := strings.TrimSpace(strings.Join(words, " "))
 	parts := strings.SplitN(strings.TrimSuffix(text, "+"), ":", 4)
-	if len(parts) < 3 || token(parts[1]) == 0 || token(parts[2]) == 0 {
+	if len(parts) < 3 || token(parts[1]) == 0 || token(parts[2]) == 0 || len(parts[1]) != len(parts[2]) {
 		return value{}
+	}
+	if by := parts[0]; len(by) != attemptLength && by != ownerShared && by != ownerKept {
+		return value{} // another client's value may look like ours, for example PID:THREAD:TIME
 	}
 	v := value{owner: parts[0], first: token(parts[1]), last: token(parts[2])}
 	if len(parts) == 4 {

@@ -10,11 +10,13 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
@@ -27,22 +29,38 @@ import (
 // The greatest token is stored in one key per name, which has no TTL. The server must keep that key as reliably as
 // the data: it must not evict keys or lose acknowledged writes.
 //
-// In a cluster, the data must be in the hash slot of the fence. So use the hash tag of the data as the name of the
-// fence, for example the name "order:7" for the key "{order:7}:total".
+// In a cluster and behind a sharding proxy, the data must be on the shard of the fence. So use the hash
+// tag of the data as the name of the fence, for example the name "order:7" for the key
+// "{order:7}:total". If the prefix has a hash tag, all fences and their data must have that one. See
+// [RequireHashTags].
 type Fence struct {
-	node   *redisnode.Node
-	prefix string
-	strict bool
-	calls  *calls
+	node     *redisnode.Node
+	prefix   string
+	strict   bool
+	hashTags bool // the option RequireHashTags
+	calls    *calls
 }
 
-// NewFence returns a fence. It accepts only the option [fencelock.Prefix].
+const hashTagsKey option.Key = "redis.RequireHashTags"
+
+// RequireHashTags makes a [Fence] refuse a key whose hash tag is not that of the fence. Use it behind
+// a sharding proxy, such as twemproxy or Envoy, and turn hash tags on there. A proxy runs a script on
+// the shard of its first key, so it would write any other key to a shard where no reader looks, and
+// report success. A cluster client needs no such option. RequireHashTags is for [NewFence] only.
+func RequireHashTags() fencelock.Option {
+	return func(s *option.Set) { s.Put(hashTagsKey, true) }
+}
+
+// NewFence returns a fence. It accepts the options [fencelock.Prefix] and [RequireHashTags].
 func NewFence(client Client, opts ...fencelock.Option) (*Fence, error) {
-	node, prefix, err := nodeAndPrefix("NewFence", client, opts)
+	node, set, err := setUp("NewFence", option.ForNames, client, opts, hashTagsKey)
 	if err != nil {
 		return nil, err
 	}
-	return &Fence{node: node, prefix: prefix, calls: &calls{id: rand.Text(), open: make(map[string][]int64)}}, nil
+	return &Fence{
+		node: node, prefix: set.Prefix, hashTags: set.Own(hashTagsKey) != nil,
+		calls: &calls{id: rand.Text(), open: make(map[string][]int64)},
+	}, nil
 }
 
 // Strict returns the same fence, but each token may write only once. Use it for a write that must not be repeated,
@@ -66,7 +84,8 @@ func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error
 // Set admits t and sets key to value, in one step. If t is too low, it writes nothing and returns a
 // [*fencelock.StaleError]. After any other error, the value may have been written.
 //
-// value is a string, []byte, number, bool or encoding.BinaryMarshaler.
+// value is a string, []byte, number, bool, time.Time, time.Duration or encoding.BinaryMarshaler. It is
+// stored as go-redis would store it.
 func (f *Fence) Set(ctx context.Context, name string, t fencelock.Token, key string, value any) error {
 	_, err := f.write(ctx, setScript, name, t, []string{key}, []any{value})
 	return err
@@ -107,13 +126,13 @@ func (f *Fence) write(ctx context.Context, s *redisnode.Script, name string, t f
 
 // result returns the reply of a script of the fence, or an error that says whether the token was refused.
 func (f *Fence) result(name string, t fencelock.Token, res redisnode.Result) (any, error) {
-	switch err := res.Err; {
+	switch err, reply := res.Err, redisnode.ServerText(res.Err); {
 	case err == nil:
 		return res.Value, nil
-	case goredis.HasErrorPrefix(err, "STALE "):
-		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(err)}
-	case goredis.HasErrorPrefix(err, "WRITTEN "):
-		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(err) + 1}
+	case strings.HasPrefix(reply, "STALE "):
+		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply)}
+	case strings.HasPrefix(reply, "WRITTEN "):
+		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply) + 1}
 	case errors.Is(err, goredis.Nil): // the script has returned nothing
 		return nil, err
 	case res.Unsent, redisnode.IsAnswer(err):
@@ -124,8 +143,8 @@ func (f *Fence) result(name string, t fencelock.Token, res redisnode.Result) (an
 }
 
 // lastToken returns the token at the end of an error of the fence's scripts.
-func lastToken(err error) fencelock.Token {
-	words := strings.Fields(err.Error())
+func lastToken(reply string) fencelock.Token {
+	words := strings.Fields(reply)
 	return token(words[len(words)-1])
 }
 
@@ -142,16 +161,25 @@ func (f *Fence) check(name string, t fencelock.Token, keys []string) (key string
 		switch {
 		case k == f.prefix+name || k == name:
 			err = fmt.Errorf("the key %q belongs to the lock; store the data under another key", k)
-		case strings.HasSuffix(k, reserved):
+		case isReserved(k):
 			err = fmt.Errorf("the key %q is reserved for fencelock; store the data under another key", k)
-		case f.node.Cluster() && redisnode.Slot(k) != redisnode.Slot(key):
-			err = fmt.Errorf("the key %q is not in the hash slot of the fence; use the name of the fence as the hash tag of the key, such as {%s}:data", k, name)
+		case f.node.Cluster() && redisnode.Slot(k) != redisnode.Slot(key), f.hashTags && redisnode.Hashed(k) != redisnode.Hashed(key):
+			err = f.otherShard(k, key)
 		}
 	}
 	if err != nil {
 		return "", fmt.Errorf("fencelock: fence %q: %w", name, err)
 	}
 	return key, nil
+}
+
+// otherShard returns the error for data that no script can reach together with the fence's key.
+func (f *Fence) otherShard(data, fence string) error {
+	advice := "give it the hash tag of the fence"
+	if redisnode.Hashed(f.prefix) != f.prefix {
+		advice = fmt.Sprintf("the hash tag of the prefix %q decides the slot of every fence, so give the key that one", f.prefix)
+	}
+	return fmt.Errorf("the key %q is not in the hash slot of the fence; %s, as in {%s}:data", data, advice, redisnode.Hashed(fence))
 }
 
 // calls numbers the writes of a Fence. With each write, the server gets the numbers of all writes whose callers are waiting.
@@ -201,21 +229,20 @@ func text(v any) (string, error) {
 		return strconv.FormatFloat(float64(v), 'f', -1, 32), nil
 	case float64:
 		return strconv.FormatFloat(v, 'f', -1, 64), nil
+	case time.Time: // before BinaryMarshaler, whose form go-redis cannot read back
+		return v.Format(time.RFC3339Nano), nil
+	case *time.Time:
+		if v == nil {
+			return "", errors.New("the *time.Time is nil")
+		}
+		return text(*v)
+	case time.Duration:
+		return strconv.FormatInt(v.Nanoseconds(), 10), nil
 	case encoding.BinaryMarshaler:
 		b, err := v.MarshalBinary()
 		return string(b), err
 	case int, int8, int16, int32, int64, uint, uint8, uint16, uint32, uint64, fencelock.Token:
 		return fmt.Sprint(v), nil
 	}
-	return "", fmt.Errorf("a value of type %T cannot be sent to Redis; pass a string, []byte, number, bool or encoding.BinaryMarshaler", v)
-}
-
-// nodeAndPrefix begins the constructors of a Fence and of a token source.
-func nodeAndPrefix(constructor string, client Client, opts []fencelock.Option) (*redisnode.Node, string, error) {
-	set, err := lease.PrefixOf("redis."+constructor, opts)
-	if err != nil {
-		return nil, "", err
-	}
-	node, err := newNode(constructor, client, set.Prefix)
-	return node, set.Prefix, err
+	return "", fmt.Errorf("a value of type %T cannot be sent to Redis; pass a string, []byte, number, bool, time or encoding.BinaryMarshaler", v)
 }

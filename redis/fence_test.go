@@ -33,6 +33,7 @@ func stale(t testing.TB, err error, have, want fencelock.Token) {
 }
 
 func TestFenceAdmits(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	var f fencelock.Fence = newFence(t, dial(t, s.Addr()))
 	ctx := long(t)
@@ -56,6 +57,7 @@ func TestFenceAdmits(t *testing.T) {
 }
 
 func TestFenceComparesExactly(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	f := newFence(t, dial(t, s.Addr()))
 	ctx := long(t)
@@ -70,6 +72,7 @@ func TestFenceComparesExactly(t *testing.T) {
 }
 
 func TestFencedWrites(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	f := newFence(t, dial(t, s.Addr()))
 	ctx := long(t)
@@ -100,6 +103,7 @@ func TestFencedWrites(t *testing.T) {
 
 // A strict write happens once per token.
 func TestStrictWrites(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	f := newFence(t, dial(t, s.Addr())).Strict()
 	ctx := long(t)
@@ -124,6 +128,7 @@ func TestStrictWrites(t *testing.T) {
 }
 
 func TestDataKeyOfTheLockIsRefused(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	f := newFence(t, dial(t, s.Addr()))
 	ctx := long(t)
@@ -143,6 +148,7 @@ func TestDataKeyOfTheLockIsRefused(t *testing.T) {
 
 // A holder that slept through its TTL is refused.
 func TestFenceSavesTheData(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	client := dial(t, s.Addr())
 	f, l, other := newFence(t, client), open(t, client), open(t, dial(t, s.Addr()))
@@ -158,6 +164,7 @@ func TestFenceSavesTheData(t *testing.T) {
 }
 
 func TestFenceObeysItsContext(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	f := newFence(t, dial(t, s.Addr()))
 	require.NoError(t, f.Admit(long(t), "n", 1))
@@ -174,6 +181,7 @@ func TestFenceObeysItsContext(t *testing.T) {
 // A write whose caller has given up must not overwrite a later one, whether its request is delayed or its reply is
 // lost and the client sends it again.
 func TestAnAbandonedWriteDoesNotComeBack(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	client := dial(t, p.Addr(), func(o *goredis.Options) { o.ReadTimeout = 200 * time.Millisecond })
@@ -207,6 +215,7 @@ func TestAnAbandonedWriteDoesNotComeBack(t *testing.T) {
 
 // The same while the Fence still waits for an earlier write.
 func TestAnAbandonedWriteDoesNotComeBackDuringAnother(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	client := dial(t, p.Addr(), func(o *goredis.Options) { o.ReadTimeout = time.Minute }) // so that it sends each write once
@@ -233,6 +242,7 @@ func TestAnAbandonedWriteDoesNotComeBackDuringAnother(t *testing.T) {
 }
 
 func TestARepeatedWriteGetsItsFirstReply(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	f := newFence(t, dial(t, p.Addr())).Strict()
@@ -279,6 +289,7 @@ func TestARepeatedWriteGetsItsFirstReply(t *testing.T) {
 
 // Two services may write with the token of one lock.
 func TestFencesWithTheSameTokenAreIndependent(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	a, b := newFence(t, dial(t, s.Addr())), newFence(t, dial(t, s.Addr()))
 	for i := range 10 {
@@ -293,6 +304,7 @@ func TestFencesWithTheSameTokenAreIndependent(t *testing.T) {
 
 // The server keeps only the replies that somebody may still wait for.
 func TestFinishedWritesAreForgotten(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	f := newFence(t, dial(t, s.Addr()))
 	long := long(t)
@@ -302,4 +314,22 @@ func TestFinishedWritesAreForgotten(t *testing.T) {
 	for _, key := range s.Do("KEYS", "fencelock/{n}:*").([]any) {
 		require.Less(t, s.Do("MEMORY", "USAGE", key.(string)), int64(1000), key)
 	}
+}
+
+func TestGoRedisReadsBackWhatSetStores(t *testing.T) {
+	t.Parallel()
+	client, prefix := dial(t, testserver.SharedRedis(t).Addr()), testserver.Prefix(t)
+	f, key, ctx := newFence(t, client, fencelock.Prefix(prefix)), prefix+"data", long(t)
+	at := time.Date(2026, 11, 30, 12, 0, 0, 123456789, time.FixedZone("", 3600))
+	for _, value := range []any{at, &at} {
+		require.NoError(t, f.Set(ctx, "n", 1, key, value))
+		got, err := client.Get(ctx, key).Time()
+		require.NoError(t, err)
+		require.True(t, at.Equal(got), got)
+	}
+	require.NoError(t, f.Set(ctx, "n", 1, key, 90*time.Second))
+	var d time.Duration
+	require.NoError(t, client.Get(ctx, key).Scan(&d))
+	require.Equal(t, 90*time.Second, d)
+	require.ErrorContains(t, f.Set(ctx, "n", 1, key, (*time.Time)(nil)), "nil")
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -73,3 +74,24 @@ func stepClock(t testing.TB, s *testserver.Redis, d time.Duration) {
 	s.StepClock(d)
 	eventually(t, func() bool { return serverMicros(t, s) >= expected }, "the server's clock moves")
 }
+
+// rounds returns how often a test repeats its steps.
+func rounds(short, full int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
+// later calls Acquire in the background.
+func later(t testing.TB, l fencelock.Locker, name string, opts ...fencelock.Option) <-chan result {
+	got, ctx := make(chan result, 1), long(t)
+	go func() {
+		lock, err := l.Acquire(ctx, name, opts...)
+		got <- result{Lock: lock, Err: err}
+	}()
+	return got
+}
+
+// patient lets a client wait for a busy machine, instead of sending a request again.
+func patient(o *goredis.Options) { o.ReadTimeout = 30 * time.Second }

@@ -14,6 +14,7 @@ import (
 
 // A process that could not subscribe tries it again while it waits.
 func TestAWaiterListensAsSoonAsItCan(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	s.Do("ACL", "SETUSER", "default", "resetchannels")
 	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
@@ -46,6 +47,7 @@ func TestAWaiterListensAsSoonAsItCan(t *testing.T) {
 
 // A release may have skipped the waiters while there was no subscription.
 func TestWaitersAskAgainAfterANewSubscription(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
 	defer client.Close()
@@ -62,4 +64,21 @@ func TestWaitersAskAgainAfterANewSubscription(t *testing.T) {
 		require.Equal(t, listen, mode)
 		require.Equal(t, unseen+1, number)
 	}
+}
+
+// The server does not see a subscription whose connection is broken. That is no reason to go without.
+func TestWaitersListenAgainAfterAReconnection(t *testing.T) {
+	t.Parallel()
+	d, s := startDriver(t)
+	b := d.inbox
+	listens := func() bool { mode, _ := b.mode(0); return mode == listen }
+	testlock.Eventually(t, listens, "it subscribes")
+	defer func() { require.NoError(t, d.Idle(t.Context())) }()
+	_, broken := b.mode(0)
+	b.stopListening(broken)
+	require.False(t, listens())
+	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
+	testlock.Eventually(t, listens, "it has a new connection")
+	b.stopListening(broken)
+	require.True(t, listens(), "a late reply says nothing about the new one")
 }

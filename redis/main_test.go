@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"flag"
 	"os"
 	"testing"
 
@@ -20,6 +21,11 @@ func TestMain(m *testing.M) {
 		return redis.New(goredis.NewClient(&goredis.Options{Addr: os.Getenv(addrEnv)}), opts...)
 	})
 	registerWorkers()
+	// Most tests only wait for their servers, so more than one for each processor can run. The
+	// command line is read later, and wins.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
 	testserver.Main(m)
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/redismigrate"
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
@@ -31,10 +32,11 @@ type Migration struct {
 // It scans all keys of the server, or of each master of a cluster. It fails if it may have missed
 // some, because of a failover or because hash slots were moving.
 func Migrate(ctx context.Context, client Client, opts ...fencelock.Option) (Migration, error) {
-	_, prefix, err := nodeAndPrefix("Migrate", client, opts)
+	_, set, err := setUp("Migrate", option.ForNames, client, opts)
 	if err != nil {
 		return Migration{}, err
 	}
+	prefix := set.Prefix
 	report, err := redismigrate.Run(ctx, client, redismigrate.Plan{
 		Prefix: prefix,
 		Targets: map[*redismigrate.Kind]func(string) string{

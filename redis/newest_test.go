@@ -13,6 +13,7 @@ import (
 
 // scripts/test-newest runs this test, because the oldest go-redis that we support has no AutoPipeline.
 func TestConformanceWithAutoPipeline(t *testing.T) {
+	t.Parallel()
 	server := testserver.StartRedis(t)
 	broken := testserver.StartRedis(t)
 	broken.Do("ACL", "SETUSER", "default", "-@scripting")

@@ -2,13 +2,11 @@ package redis
 
 import (
 	"context"
-	"errors"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
-	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
 // An attempt waits in the server's queue in one of two ways. Normally it listens: release.lua grants it the lock and
@@ -45,7 +43,7 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (_ lease.Grant, err
 		queuedAs     string // the mode of our latest entry in the server's queue
 		mayComeBack  bool   // after its end, because of a copy of a call or a second entry in the queue; see answer.repeated
 		place        = -1
-		pause        time.Duration
+		pauses       backoff.Backoff
 	)
 	defer func() {
 		d.inbox.remove(r.Attempt)
@@ -65,8 +63,7 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (_ lease.Grant, err
 		mayComeBack = mayComeBack || a.repeated
 		switch {
 		case err != nil && (queuedAs != "" || mayComeBack) && lease.IsDefinite(err):
-			// Remove the Definite mark, so that the engine calls Undo: an earlier call may have queued us.
-			return lease.Grant{}, errors.Unwrap(err)
+			return lease.Grant{}, lease.NeedsUndo(err) // an earlier call may have queued us
 		case err != nil:
 			return lease.Grant{}, err
 		case a.kind == "granted":
@@ -84,7 +81,7 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (_ lease.Grant, err
 			if unseenNumber == 0 {
 				unseenNumber = number
 			} else {
-				d.inbox.stopListening()
+				d.inbox.stopListening(number)
 			}
 			mode = noQueue
 			continue
@@ -96,16 +93,15 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (_ lease.Grant, err
 			}
 		}
 
-		if pause *= 2; a.place != place {
-			place, pause = a.place, shortestPause*time.Duration(a.place+1)
+		if a.place != place {
+			place, pauses = a.place, backoff.Backoff{Min: shortestPause * time.Duration(a.place+1), Max: longestPause}
 		}
-		pause = min(pause, longestPause)
-		wait := pause
+		wait := pauses.Next()
 		if mode == listen {
 			wait = min(listenerPause, r.TTL/3)
 		}
-		if a.left > 0 {
-			wait = min(wait, a.left+time.Millisecond) // then the lock expires unless its holder renews it
+		if 0 < a.left && a.left < wait {
+			wait = a.left + time.Millisecond // then the lock expires unless its holder renews it
 		}
 		select {
 		case m := <-messages:
@@ -121,162 +117,4 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (_ lease.Grant, err
 			return lease.Grant{}, ctx.Err()
 		}
 	}
-}
-
-// inbox receives the messages for all attempts of a Locker, through one subscription.
-type inbox struct {
-	node    *redisnode.Node
-	channel string
-
-	mu          sync.Mutex
-	attempts    map[string]chan string // by id: the latest message; capacity 1
-	number      int                    // of the present subscription
-	stop        func()                 // ends it; nil if there is none
-	subscribing context.CancelFunc     // gives up a new one; nil if none is being made
-
-	// failed has a function for each attempt that has failed but may still be in the server's queue. It calls Undo. The engine
-	// does that, too, but gives up after the TTL, and other waiters can keep the queue alive for longer. Then the server could
-	// grant the lock to an attempt that has ended.
-	failed map[string]func()
-
-	// So that not every attempt has to find out that something is impossible, it is not tried again before these times.
-	noSubscription time.Time
-	noListening    time.Time
-}
-
-const (
-	subscribeTimeout = 2 * time.Second // enough for a TLS handshake with another continent
-	tryAgainAfter    = time.Minute
-)
-
-func newInbox(node *redisnode.Node, channel string) *inbox {
-	return &inbox{node: node, channel: channel, attempts: make(map[string]chan string), failed: make(map[string]func())}
-}
-
-// add returns a channel that receives the messages for an attempt.
-func (b *inbox) add(attempt string) <-chan string {
-	messages := make(chan string, 1)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.attempts[attempt] = messages
-	return messages
-}
-
-func (b *inbox) remove(attempt string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.attempts, attempt)
-}
-
-func (b *inbox) addFailed(attempt string, undo func()) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.failed[attempt] = undo
-}
-
-// removeFailed is called when nothing of an attempt is left on the server.
-func (b *inbox) removeFailed(attempt string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.failed, attempt)
-}
-
-// mode returns how an attempt can wait now, and the number of the subscription. If there is no subscription, or only the
-// one with the number unseenNumber, it starts to make a new one.
-func (b *inbox) mode(unseenNumber int) (mode string, number int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now := time.Now()
-	missing := b.stop == nil || b.number == unseenNumber
-	if missing && b.subscribing == nil && now.After(b.noSubscription) {
-		// This may take longer than the attempt, but the next one needs the subscription, too.
-		ctx, cancel := context.WithTimeout(context.Background(), subscribeTimeout)
-		b.subscribing = cancel
-		b.node.Go(func() { b.subscribe(ctx) })
-	}
-	switch {
-	case b.subscribing != nil:
-		return noQueue, b.number
-	case missing || now.Before(b.noListening):
-		return reserve, b.number
-	}
-	return listen, b.number
-}
-
-// subscribe makes a new subscription, and then ends the old one.
-func (b *inbox) subscribe(ctx context.Context) {
-	stop, err := b.node.Subscribe(ctx, b.channel, b.receive)
-	b.mu.Lock()
-	idle := ctx.Err() == context.Canceled // Idle does not want it any more
-	b.subscribing()
-	b.subscribing = nil
-	switch {
-	case err != nil && !idle:
-		b.noSubscription = time.Now().Add(tryAgainAfter)
-	case err == nil && idle:
-		stop()
-	case err == nil:
-		if b.stop != nil {
-			b.stop()
-		}
-		b.stop = stop
-		b.number++
-	}
-	b.mu.Unlock()
-	b.receive("") // all attempts ask again, because a release may have skipped them in the meantime
-}
-
-// stopListening makes attempts wait without listening, although there is a subscription.
-func (b *inbox) stopListening() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.noListening = time.Now().Add(tryAgainAfter)
-}
-
-// receive takes in a message: "ATTEMPT FIRST LAST" if the attempt has been granted the lock, and "ATTEMPT" if it
-// should ask. After a reconnection the message is empty, and all attempts ask. Attempts that have failed are undone instead.
-func (b *inbox) receive(message string) {
-	id, grant, _ := strings.Cut(message, " ")
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if messages := b.attempts[id]; messages != nil {
-		deliver(messages, grant)
-	}
-	if message == "" {
-		for _, messages := range b.attempts {
-			deliver(messages, "")
-		}
-	}
-	for attempt, undo := range b.failed {
-		if attempt == id || message == "" {
-			undo()
-		}
-	}
-}
-
-// deliver replaces a message that has not been read yet, because only the latest counts.
-func deliver(messages chan string, message string) {
-	select {
-	case <-messages:
-	default:
-	}
-	messages <- message
-}
-
-// Idle implements lease.Idler.
-func (d *driver) Idle(context.Context) error {
-	b := d.inbox
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(b.attempts) > 0 {
-		return errors.New("redis: the subscription is still in use, because another call of Acquire has started to wait")
-	}
-	if b.subscribing != nil {
-		b.subscribing()
-	}
-	if b.stop != nil {
-		b.stop()
-		b.stop = nil
-	}
-	return nil
 }

@@ -10,6 +10,7 @@
 // A lock has one holder, as long as the server keeps what it has acknowledged and its clock does not jump. Redis
 // replicates asynchronously, so a failover can lose a lock that was granted just before. Then there are two holders. The
 // later one has the greater token, and a [Fence] refuses the writes of the other. [MinReplicas] makes this less likely.
+// The page docs/redis.md says what can happen while two primaries serve.
 //
 // Tokens are microseconds of the server's clock, and greater than all earlier ones. They rise even if the server loses
 // its data, unless its clock is then behind the last grant.
@@ -36,15 +37,20 @@
 //	                                             The owner is the random id of an attempt, or one of these words:
 //	                                               shared   several share the lock
 //	                                               kept     it has been released, but is kept for the option MinHold
-//	fencelock/{fencelock/n}:state:fencelock      a hash, until 7 days after the last grant:
+//	fencelock/{fencelock/n}:state:fencelock      a hash, until 7 days after the last token (see Retention):
 //	                                               counter  the last token that was issued
 //	                                               holder   the first token of the lease, until it is released
 //	                                               lost     the same for the last lease that was never released
+//	                                               released the beginnings of the last 32 attempts that have released it
+//	                                               reader   the last attempt that was given the lock in order to share it
+//	                                               silent   a waiter that keeps readers out, and since when it has not asked
 //	fencelock/{fencelock/n}:queue:fencelock      a list of the waiting processes
 //	fencelock/{fencelock/n}:shares:fencelock     a sorted set of those who share the lock, by their expiry
-//	fencelock/{fencelock/n}:ATTEMPT:fencelock    notes for 5 minutes that an attempt has ended
+//	fencelock/{fencelock/n}:ATTEMPT:fencelock    a tombstone, which refuses late requests of an attempt that has ended:
+//	                                             for 5 minutes, or the TTL of a shared lock and 10 s
 //
-// All keys of a lock begin with the prefix and are in the same hash slot. Names that end with ":fencelock" are refused.
+// All keys of a lock are in the same hash slot. They begin with the prefix, unless that has an opening
+// brace but no hash tag. A name is refused if its key has the form of one of the other four.
 //
 // # What it needs
 //
@@ -52,6 +58,7 @@
 //   - A free connection for each renewal. Commands that block, such as BLPOP, can use up the connections of a client.
 //     Then renewals come too late, and locks are lost. If your program uses such commands, give this package its own
 //     client.
+//   - A client whose ReadTimeout is longer than the server's replies take.
 //   - A client that does not repeat a request for more than 5 minutes. The defaults of go-redis are far below that. If a
 //     request arrives even later, it can take a lock that nobody wants any more, for one TTL. The same can happen if
 //     the client's ReadTimeout is less than 30 ms.
@@ -70,10 +77,14 @@ import (
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
-// Client is the part of a go-redis client that this package uses. Every redis.UniversalClient implements it, but a
-// redis.Ring is refused. The client stays yours: it is neither closed nor changed. It should have timeouts, because
-// they limit how long a request goes on in the background when its context has ended. Add hooks before you call New;
-// those that are added later miss some requests.
+// Client is the part of a go-redis client that this package uses. Every redis.UniversalClient
+// implements it, but a redis.Ring is refused. The client stays yours: it is neither closed nor changed.
+// It should have timeouts, because they limit how long a request goes on in the background when its
+// context has ended.
+//
+// Add hooks before you call New; those that are added later miss some requests. A hook must obey its
+// context, and wrap errors with %w. It sees a timeout when a server that was quick takes more than
+// 40 ms; the request is then sent again with the client's own timeouts.
 type Client interface {
 	Process(ctx context.Context, cmd goredis.Cmder) error
 	Pipeline() goredis.Pipeliner
@@ -88,16 +99,15 @@ type Locker struct {
 
 // New returns a Locker. It does not connect to the server yet.
 func New(client Client, opts ...fencelock.Option) (*Locker, error) {
-	set, err := lease.Settings("redis", opts, minReplicasKey)
-	if err != nil {
-		return nil, err
-	}
-	node, err := newNode("New", client, set.Prefix)
+	node, set, err := setUp("New", option.ForLocker, client, opts, minReplicasKey, retentionKey)
 	if err != nil {
 		return nil, err
 	}
 	d := &driver{node: node, prefix: set.Prefix, inbox: newInbox(node, set.Prefix+rand.Text())}
 	if d.replicas, err = replicasOf(set, node); err != nil {
+		return nil, fmt.Errorf("fencelock: redis.New: %w", err)
+	}
+	if d.retention, err = retentionOf(set); err != nil {
 		return nil, fmt.Errorf("fencelock: redis.New: %w", err)
 	}
 	l := &Locker{engine: lease.New(d, set), driver: d}
@@ -107,15 +117,18 @@ func New(client Client, opts ...fencelock.Option) (*Locker, error) {
 	return l, nil
 }
 
-func newNode(constructor string, client Client, prefix string) (*redisnode.Node, error) {
-	node, err := redisnode.New(client)
-	if err == nil {
-		err = redisnode.CheckPrefix(prefix)
-	}
+// setUp checks the arguments of a function of this package. own lists the options of this package that
+// it allows.
+func setUp(function string, use option.Use, client Client, opts []fencelock.Option, own ...option.Key) (*redisnode.Node, option.Set, error) {
+	set, err := lease.Options("redis."+function, use, opts, own...)
 	if err != nil {
-		return nil, fmt.Errorf("fencelock: redis.%s: %w", constructor, err)
+		return nil, set, err
 	}
-	return node, nil
+	node, err := redisnode.New(client)
+	if err != nil {
+		return nil, set, fmt.Errorf("fencelock: redis.%s: %w", function, err)
+	}
+	return node, set, nil
 }
 
 // Acquire implements [fencelock.Locker].

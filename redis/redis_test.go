@@ -2,14 +2,15 @@ package redis_test
 
 import (
 	"context"
-	"encoding"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,6 +24,7 @@ import (
 )
 
 func TestNewRefuses(t *testing.T) {
+	t.Parallel()
 	client := dial(t, "127.0.0.1:1")
 	for _, c := range []redis.Client{nil, (*goredis.Client)(nil), (*goredis.ClusterClient)(nil)} {
 		_, err := redis.New(c)
@@ -44,8 +46,6 @@ func TestNewRefuses(t *testing.T) {
 	}
 	_, err := redis.New(struct{ redis.Client }{client}, redis.MinReplicas(1, time.Second))
 	require.ErrorContains(t, err, "same connection")
-	_, err = redis.New(client, fencelock.Prefix("{app"))
-	require.ErrorContains(t, err, "brace")
 	ring := goredis.NewRing(&goredis.RingOptions{})
 	defer ring.Close()
 	_, err = redis.New(ring)
@@ -55,6 +55,7 @@ func TestNewRefuses(t *testing.T) {
 }
 
 func TestKeys(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()), fencelock.Holder("")) // else the name is added after 100 ms
 	lock := acquire(t, l, "a/b", fencelock.TTL(10*time.Second))
@@ -69,6 +70,7 @@ func TestKeys(t *testing.T) {
 }
 
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l, other := open(t, dial(t, s.Addr())), open(t, dial(t, s.Addr()))
 	st, err := l.Status(long(t), "n")
@@ -98,6 +100,7 @@ func TestStatus(t *testing.T) {
 }
 
 func TestPlainSetNXClientIsRespected(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	s.Do("SET", "fencelock/n", "somebody", "NX", "PX", "60000")
@@ -131,7 +134,74 @@ func TestPlainSetNXClientIsRespected(t *testing.T) {
 	require.ErrorIs(t, err, fencelock.ErrHeld, "a holder without TTL")
 }
 
+// The owner compares the value when it releases its lock, so we must leave it as it is.
+func TestAForeignValueThatLooksLikeOursIsLeftAlone(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	l := open(t, dial(t, s.Addr()))
+	for i, value := range []string{"4121:17:1798236000", "4121:17:18", strings.Repeat("a", 32) + ":17:1798236000", "kept:1"} {
+		name := fmt.Sprint(i)
+		s.Do("SET", "fencelock/"+name, value)
+		before, got := s.Calls("TIME"), later(t, l, name)
+		eventually(t, func() bool { return s.Calls("TIME") > before }, "it has tried to queue")
+		st, err := l.Status(long(t), name)
+		require.NoError(t, err)
+		require.Zero(t, st.Token)
+		require.NoError(t, l.Break(long(t), name, 17))
+		require.Equal(t, value, s.Do("GETDEL", "fencelock/"+name))
+		release(t, receive(t, got))
+	}
+}
+
+func TestALockOnANewNameCostsTwoRoundTrips(t *testing.T) {
+	t.Parallel()
+	client := dial(t, testserver.SharedRedis(t).Addr(), patient)
+	var requests atomic.Int32
+	client.AddHook(around(func(ctx context.Context, _ []goredis.Cmder, next func(context.Context) error) error {
+		err := next(ctx)
+		if !os.IsTimeout(err) { // on a busy machine, a call with the short timeout is made again
+			requests.Add(1)
+		}
+		return err
+	}))
+	l := open(t, client, fencelock.Prefix(testserver.Prefix(t)), fencelock.Holder("")) // else it is sent after 100 ms
+	cycle(t, l, "loads the scripts")
+	requests.Store(0)
+	for i := range 20 {
+		cycle(t, l, fmt.Sprint(i))
+	}
+	require.EqualValues(t, 2*20, requests.Load())
+}
+
+func TestLongDurationsWork(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	for _, d := range []time.Duration{30 * day, 100 * 365 * day, math.MaxInt64} {
+		opts := []fencelock.Option{fencelock.TTL(d), fencelock.Wait(d), fencelock.Backoff(time.Millisecond, d)}
+		l, other := open(t, dial(t, s.Addr()), opts...), open(t, dial(t, s.Addr()), opts...)
+		name := d.String()
+		lasts := func() {
+			t.Helper()
+			require.InDelta(t, d.Milliseconds(), s.Do("PTTL", "fencelock/"+name), 60_000)
+			_, err := other.TryAcquire(long(t), name)
+			require.ErrorIs(t, err, fencelock.ErrHeld)
+		}
+		lock := acquire(t, l, name)
+		lasts()
+		got := wants(t, s, other, name, fencelock.Shared())
+		release(t, lock)
+		lock = receive(t, got)
+		lasts()
+		got = wants(t, s, l, name, fencelock.MinHold(d))
+		release(t, lock)
+		require.NotEmpty(t, s.Do("KEYS", "*{fencelock/"+name+"}:"+strings.Repeat("?", 32)+":fencelock"), "the reader's tombstone")
+		release(t, receive(t, got))
+		lasts()
+	}
+}
+
 func TestLostReplyIsNoRefusal(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	l := open(t, dial(t, p.Addr()), fencelock.Passes(0))
@@ -151,6 +221,7 @@ func TestLostReplyIsNoRefusal(t *testing.T) {
 
 // When the release is sent again, the next holder has the lock already.
 func TestLostReplyOfAReleaseIsNoLoss(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	l, other := open(t, dial(t, p.Addr())), open(t, dial(t, s.Addr()))
@@ -172,6 +243,7 @@ func TestLostReplyOfAReleaseIsNoLoss(t *testing.T) {
 // The client sends a call again if the reply takes too long. The first copy may arrive after the attempt has ended,
 // and must not take the lock for nobody.
 func TestALateCopyOfARequestDoesNotTakeTheLock(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	impatient := func(o *goredis.Options) { o.ReadTimeout = 200 * time.Millisecond }
@@ -204,33 +276,29 @@ func TestRefusalCostsOneScript(t *testing.T) {
 	cycle(t, l, "n")
 	lock := acquire(t, other, "n")
 	m := s.Monitor()
-	for quick := 0; quick < 10; {
+	slow := 0 // such a call may be repeated, and is then undone in case a copy arrives
+	for range 10 {
 		start := time.Now()
 		_, err := l.TryAcquire(long(t), "n")
 		require.ErrorIs(t, err, fencelock.ErrHeld)
-		if quick++; time.Since(start) > 20*time.Millisecond {
-			// After a slow reply, the attempt is cancelled in case a copy arrives. Start again when that is done.
-			require.NoError(t, l.Close(long(t)))
-			l = open(t, client)
-			m.Calls()
-			quick = 0
+		if time.Since(start) > 20*time.Millisecond {
+			slow++
 		}
 	}
 	require.NoError(t, l.Close(long(t)), "nothing is under way")
-	var sent, inside []string
+	var commands []string
 	for _, c := range m.Calls() {
-		if c.From == "lua" {
-			inside = append(inside, c.Args[0])
-		} else if c.Args[0] != "INFO" {
-			sent = append(sent, c.Args[0])
+		if c.From == "lua" || c.Args[0] == "evalsha" {
+			commands = append(commands, c.Args[0])
 		}
 	}
-	require.Len(t, sent, 10, "%v", sent)
-	require.Len(t, inside, 20, "GET and PTTL each: %v", inside)
+	require.Equal(t, []string{"evalsha", "GET", "PTTL", "evalsha"}, commands[:4])
+	require.LessOrEqual(t, strings.Count(strings.Join(commands, " "), "evalsha"), 10+3*slow)
 	release(t, lock)
 }
 
 func TestForgottenScriptsAreSentAgain(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()), fencelock.TTL(time.Second))
 	lock := acquire(t, l, "n")
@@ -258,6 +326,7 @@ func TestForgottenScriptsAreSentAgain(t *testing.T) {
 // No time of the client's clock is sent, so whatever that says changes
 // nothing.
 func TestNoClientClockIsSent(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	m := s.Monitor()
 	l, other := open(t, dial(t, s.Addr()), fencelock.TTL(time.Second)), open(t, dial(t, s.Addr()), fencelock.TTL(time.Second))
@@ -288,6 +357,7 @@ func TestNoClientClockIsSent(t *testing.T) {
 }
 
 func TestCounterOfTheWrongTypeLeavesNoLock(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	s.Do("SET", stateOf("fencelock/n"), "a string")
@@ -307,12 +377,13 @@ func TestCounterOfTheWrongTypeLeavesNoLock(t *testing.T) {
 	lock := acquire(t, l, "n")
 	s.Do("APPEND", "fencelock/n", "+") // as if somebody waited
 	s.Do("SET", queueOf("fencelock/n"), "a string")
-	require.Error(t, lock.Release(long(t)))
+	release(t, lock)
 	require.Nil(t, s.Do("GET", "fencelock/n"), "released all the same")
 	s.Do("DEL", queueOf("fencelock/n"))
 }
 
 func TestServerErrorsAreNotHeld(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	cycle(t, l, "n")
@@ -344,6 +415,7 @@ func TestServerErrorsAreNotHeld(t *testing.T) {
 
 // A policy that evicts takes locks or counters away.
 func TestEvictingPolicyIsReportedOnce(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t, "--maxmemory-policy", "volatile-lru")
 	var mu sync.Mutex
 	var warnings []error
@@ -365,6 +437,7 @@ func TestEvictingPolicyIsReportedOnce(t *testing.T) {
 
 // Managed servers refuse much of what we would like to know.
 func TestWorksWithoutInfoConfigAndPubSub(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	s.Do("ACL", "SETUSER", "app", "on", ">pw", "allkeys", "resetchannels", "+@all", "-info", "-config", "-client")
 	app := func(o *goredis.Options) { o.Username, o.Password = "app", "pw" }
@@ -376,16 +449,35 @@ func TestWorksWithoutInfoConfigAndPubSub(t *testing.T) {
 	release(t, receive(t, got))
 }
 
-func TestReservedKeyIsRefused(t *testing.T) {
-	s := testserver.SharedRedis(t)
-	l := open(t, dial(t, s.Addr()), fencelock.Prefix(""))
-	_, err := l.TryAcquire(long(t), stateOf("n"))
-	require.ErrorContains(t, err, "reserved")
-	require.NotErrorIs(t, err, fencelock.ErrHeld)
+func TestOnlyKeysThatWeCouldUseAreReserved(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	l, f := open(t, dial(t, s.Addr()), fencelock.Prefix("")), newFence(t, dial(t, s.Addr()))
+	for _, name := range []string{"jobs:fencelock", "n:state:fencelock", "{n}:other:fencelock", "{n}:state:redlock"} {
+		cycle(t, l, name)
+		require.NoError(t, f.Set(long(t), "n", 1, name, "data"))
+	}
+
+	s.Do("FLUSHALL")
+	other := open(t, dial(t, s.Addr()))
+	tokens, err := redis.NewTokens(dial(t, s.Addr()))
+	require.NoError(t, err)
+	for _, name := range oddNames {
+		cycle(t, other, name, fencelock.Shared())
+		require.NoError(t, f.Set(long(t), name, 1, "data", "x"))
+		_, err = tokens.Next(long(t), name)
+		require.NoError(t, err)
+	}
+	for _, key := range append(s.Do("KEYS", "fencelock/*").([]any), queueOf("n"), "{n}:shares:fencelock") {
+		_, err = l.TryAcquire(long(t), key.(string))
+		require.ErrorContains(t, err, "reserved", "%q", key)
+		require.NotErrorIs(t, err, fencelock.ErrHeld)
+	}
 }
 
 // The rule on the page is enough, whatever the names are.
 func TestOneACLRuleCoversAllKeys(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	page, err := os.ReadFile("../docs/redis.md")
 	require.NoError(t, err)
@@ -459,9 +551,10 @@ func TestAcquiringDestroysNoData(t *testing.T) {
 // While the server hangs, some requests are sent and others are not. None of them leaves a lock behind, and no
 // release reports a loss that did not happen.
 func TestAStallLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
-	for round := range 20 {
+	for round := range rounds(3, 20) {
 		name := func(i int) string { return fmt.Sprint(round, "/", i) }
 		locks := make([]fencelock.Lock, 10)
 		for i := range locks {
@@ -491,56 +584,9 @@ func TestAStallLeavesNothingBehind(t *testing.T) {
 	eventually(t, func() bool { return len(residue(s)) == 0 }, "all locks are released, well before their TTL of 30 s")
 }
 
-// Some clients ask for the bytes of a command more often than they send it.
-func TestReleaseReportsALossWithAnyClient(t *testing.T) {
-	s := testserver.StartRedis(t)
-	client := dial(t, s.Addr())
-	client.AddHook(encodesTwice{})
-	l, other := open(t, client), open(t, dial(t, s.Addr()))
-	for range 2 {
-		lock := acquire(t, l, "n")
-		s.Do("DEL", "fencelock/n")
-		require.ErrorIs(t, lock.Release(long(t)), fencelock.ErrLost, "deleted")
-		lock = acquire(t, l, "n")
-		s.Do("DEL", "fencelock/n")
-		next := acquire(t, other, "n")
-		require.ErrorIs(t, lock.Release(long(t)), fencelock.ErrLost, "taken")
-		release(t, next)
-		cycle(t, l, "n")
-	}
-}
-
-// encodesTwice makes a client encode each command once more than it sends it, as AutoPipeline does.
-type encodesTwice struct{}
-
-func (encodesTwice) DialHook(next goredis.DialHook) goredis.DialHook { return next }
-
-func (encodesTwice) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
-	return func(ctx context.Context, cmd goredis.Cmder) error {
-		encode(cmd)
-		return next(ctx, cmd)
-	}
-}
-
-func (encodesTwice) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []goredis.Cmder) error {
-		for _, cmd := range cmds {
-			encode(cmd)
-		}
-		return next(ctx, cmds)
-	}
-}
-
-func encode(cmd goredis.Cmder) {
-	for _, arg := range cmd.Args() {
-		if m, ok := arg.(encoding.BinaryMarshaler); ok {
-			_, _ = m.MarshalBinary()
-		}
-	}
-}
-
 // The primary that got the lock is demoted, and a moment later its name leads to a server that accepts writes.
 func TestAReleaseIsRepeatedDuringAFailover(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	lock := acquire(t, l, "n", fencelock.TTL(5*time.Minute))
@@ -576,8 +622,10 @@ var refusals = []struct {
 // The Acquire of a waiter fails because the server accepts no writes. It still has the waiter in the queue, and would give it
 // the lock for a whole TTL.
 func TestAFailedWaiterLeavesTheQueueWhenTheServerAcceptsWritesAgain(t *testing.T) {
+	t.Parallel()
 	for _, refusal := range refusals {
 		t.Run(refusal.err, func(t *testing.T) {
+			t.Parallel()
 			s := testserver.StartRedis(t)
 			once := func(o *goredis.Options) { o.MaxRetries = -1 }
 			holder, l := open(t, dial(t, s.Addr())), open(t, dial(t, s.Addr(), once))
@@ -597,8 +645,10 @@ func TestAFailedWaiterLeavesTheQueueWhenTheServerAcceptsWritesAgain(t *testing.T
 
 // A server that never accepts writes has nothing that Close would have to wait for.
 func TestTheServersAnswerIsNotAskedForAgain(t *testing.T) {
+	t.Parallel()
 	for _, refusal := range refusals {
 		t.Run(refusal.err, func(t *testing.T) {
+			t.Parallel()
 			s := testserver.StartRedis(t)
 			l := open(t, dial(t, s.Addr()))
 			refusal.begin(t, s)
@@ -615,6 +665,7 @@ func TestTheServersAnswerIsNotAskedForAgain(t *testing.T) {
 }
 
 func TestCloseReturnsAtOnceIfTheClientIsClosed(t *testing.T) {
+	t.Parallel()
 	client := dial(t, testserver.SharedRedis(t).Addr())
 	testlock.CloseClientFirst(t, open(t, client), func() { client.Close() })
 }

@@ -7,10 +7,10 @@
 local value = redis.call('GET', KEYS[1])
 if not value then return 'gone' end
 if string.sub(value, 1, #ARGV[1]) ~= ARGV[1] then return 'taken' end
+-- First, because a server without memory lets a script use SET only after it has written something else.
+redis.call('PEXPIRE', KEYS[1], ARGV[2])
 if ARGV[3] then
   -- The plus sign makes release.lua look at the queue. That is needed if the old value had one, and otherwise does no harm.
   redis.call('SET', KEYS[1], string.match(value, '^%x+:%d+:%d+') .. ':' .. ARGV[3] .. '+', 'PX', ARGV[2])
-else
-  redis.call('PEXPIRE', KEYS[1], ARGV[2])
 end
 return 'renewed'

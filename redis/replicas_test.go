@@ -12,6 +12,7 @@ import (
 )
 
 func TestALockWithTooFewReplicasIsReleased(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()), redis.MinReplicas(1, 20*time.Millisecond))
 	for range 2 {
@@ -23,6 +24,7 @@ func TestALockWithTooFewReplicasIsReleased(t *testing.T) {
 }
 
 func TestMinReplicas(t *testing.T) {
+	t.Parallel()
 	pair := testserver.RedisPair(t)
 	s := pair.Primary
 	opts := []fencelock.Option{redis.MinReplicas(1, 2*time.Second), fencelock.Holder("")} // else the name is added after 100 ms
@@ -46,6 +48,7 @@ func TestMinReplicas(t *testing.T) {
 }
 
 func TestRefusedWaitReleases(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	s.Do("ACL", "SETUSER", "default", "-wait")
 	l := open(t, dial(t, s.Addr()), redis.MinReplicas(1, 20*time.Millisecond), fencelock.TTL(time.Minute))

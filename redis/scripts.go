@@ -2,13 +2,19 @@ package redis
 
 import (
 	_ "embed"
+	"regexp"
+	"strconv"
+	"strings"
 
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
 var (
 	//go:embed acquire.lua
 	acquireLua string
+	//go:embed released.lua
+	releasedLua string
 	//go:embed release.lua
 	releaseLua string
 	//go:embed renew.lua
@@ -30,11 +36,11 @@ var (
 	//go:embed fence.lua
 	fenceLua string
 
-	acquireScript      = redisnode.NewScript(acquireLua)
-	releaseScript      = redisnode.NewScript(releaseLua)
+	acquireScript      = redisnode.NewScript(withLimits(acquireLua))
+	releaseScript      = redisnode.NewScript(releasedLua + releaseLua)
 	renewScript        = redisnode.NewScript(renewLua)
-	keepScript         = redisnode.NewScript(keepLua)
-	shareScript        = redisnode.NewScript(shareLua)
+	keepScript         = redisnode.NewScript(releasedLua + keepLua)
+	shareScript        = redisnode.NewScript(withLimits(shareLua))
 	renewShareScript   = redisnode.NewScript(renewShareLua)
 	releaseShareScript = redisnode.NewScript(releaseShareLua)
 	statusScript       = redisnode.NewScript(statusLua)
@@ -43,9 +49,14 @@ var (
 	setScript          = redisnode.NewScript(fenceLua)
 )
 
+// withLimits puts the limits of the engine into a script.
+func withLimits(script string) string {
+	return strings.ReplaceAll(script, "MAX_AHEAD", strconv.FormatInt(lease.MaxAhead, 10))
+}
+
 // The endings of the keys for our own data. The package comment describes their contents.
 const (
-	reserved = ":fencelock" // ends all of them, and no lock may end so
+	reserved = ":fencelock" // ends all of them
 
 	stateKey  = ":state" + reserved
 	queueKey  = ":queue" + reserved
@@ -53,3 +64,15 @@ const (
 	fenceKey  = ":fence" + reserved
 	tokenKey  = ":token" + reserved
 )
+
+// ownEnding matches the endings above, and those of an attempt's tombstone and of a Fence's calls.
+var ownEnding = regexp.MustCompile(`:(state|queue|shares|fence|token|[0-9a-f]{32}|[A-Z2-7]{26,})` + reserved + `$`)
+
+// isReserved reports whether this package could use key for its own data, with any prefix.
+func isReserved(key string) bool {
+	if !strings.HasSuffix(key, reserved) {
+		return false
+	}
+	ending := ownEnding.FindString(key)
+	return ending != "" && redisnode.IsOwnKey(key, ending)
+}

@@ -20,14 +20,15 @@ import (
 
 // Each script is complete in itself. So the lines that reserve tokens are in two of them, and must be the same.
 func TestBothScriptsReserveTheSameTokens(t *testing.T) {
+	t.Parallel()
 	reserve := func(script string) string {
 		_, script, found := strings.Cut(script, "local first = math.max(")
 		require.True(t, found)
-		script, _, found = strings.Cut(script, "614800000")
+		script, _, found = strings.Cut(script, "'reader'")
 		require.True(t, found)
 		return strings.Join(strings.Fields(comment.ReplaceAllString(script, "")), " ")
 	}
-	require.Equal(t, strings.Replace(reserve(acquireLua), "return 'full'", "return 'released'", 1), reserve(releaseLua))
+	require.Equal(t, strings.Replace(reserve(acquireLua), "return 'full'", "return false", 1), reserve(releaseLua))
 }
 
 var comment = regexp.MustCompile("--.*")
@@ -39,6 +40,7 @@ func (e serverError) Error() string { return string(e) }
 func (serverError) RedisError()     {}
 
 func TestErrorsAreMarkedForTheEngine(t *testing.T) {
+	t.Parallel()
 	r := lease.Request{TTL: time.Minute}
 	_, err := answerOf(redisnode.Result{Err: errors.New("refused"), Unsent: true}, r)
 	require.True(t, lease.IsDefinite(err))
@@ -63,6 +65,7 @@ func (f failing) Process(_ context.Context, cmd goredis.Cmder) error {
 }
 
 func TestAReleaseOnADemotedPrimaryIsRepeated(t *testing.T) {
+	t.Parallel()
 	refused := serverError("READONLY You can't write against a read only replica. script: 0123, on @user_script:16.")
 	node, err := redisnode.New(failing{err: refused})
 	require.NoError(t, err)
@@ -72,6 +75,7 @@ func TestAReleaseOnADemotedPrimaryIsRepeated(t *testing.T) {
 
 // A process that was copied with its virtual machine numbers its writes as the original does.
 func TestACopiedProcessGetsNoReplyOfTheOriginal(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
 	defer client.Close()

@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/fencelock/fencelock/internal/lease"
@@ -32,12 +33,12 @@ func (d *driver) share(ctx context.Context, r lease.Request, mode string) (answe
 		}
 	}
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.ownKey(r.Key, sharesKey), d.cancelledKey(r)}
-	a, err := d.grantOf(ctx, r, d.run(ctx, shareScript.Call(keys, shareOf(r), millis(r.TTL), r.Min.String())))
+	a, err := d.grantOf(ctx, r, d.run(ctx, shareScript.Call(keys, shareOf(r), millis(r.TTL), r.Min.String(), d.retention)))
 	a.grant.HolderMissing = false
 	a.repeated = a.repeated || queued.repeated
 	switch {
 	case err != nil && queued.kind != "" && lease.IsDefinite(err):
-		return answer{}, errors.Unwrap(err) // the first call has left something, so the engine must call Undo
+		return answer{}, lease.NeedsUndo(err) // the first call has left something
 	case err == nil && a.kind == "held" && queued.kind != "" && queued.kind != "granted":
 		queued.repeated = a.repeated
 		return queued, nil
@@ -47,14 +48,17 @@ func (d *driver) share(ctx context.Context, r lease.Request, mode string) (answe
 
 // releaseShare ends a share and, if it was the last one, passes the lock on.
 func (d *driver) releaseShare(ctx context.Context, r lease.Request, mayComeBack bool) error {
-	remember := r.TTL + 10*time.Second // the engine repeats the call for so long if it gets no reply
+	// The engine repeats the call for one TTL if it gets no reply. In ms, because a Duration could overflow.
+	remember := r.TTL.Milliseconds() + (10 * time.Second).Milliseconds()
 	if mayComeBack {
-		remember = max(remember, 5*time.Minute)
+		remember = max(remember, (5 * time.Minute).Milliseconds())
 	}
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.ownKey(r.Key, sharesKey), d.cancelledKey(r)}
-	res := d.node.Run(ctx, releaseShareScript.Call(keys, shareOf(r), millis(remember)))
+	res := d.node.Run(ctx, releaseShareScript.Call(keys, shareOf(r), strconv.FormatInt(remember, 10)))
 	if words, err := res.Words(1); err == nil && words[0] == "last" {
-		res = d.node.Run(ctx, releaseScript.Call(keys[:3], owner(r.Attempt, 0)))
+		// The share is released, whatever has become of the lock since.
+		res = d.node.Run(ctx, releaseScript.Call(keys[:3], owner(r.Attempt, 0), d.retention))
+		return final(res, res.Err)
 	}
 	return final(res, leaseError(res, "released"))
 }

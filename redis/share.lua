@@ -1,50 +1,70 @@
 -- Gives an attempt a share of a lock, unless somebody has the lock alone, or wants it alone and has waited for longer.
 --
 -- KEYS: lock, state, queue, shares, cancelled (see the package comment)
--- ARGV: the share (ATTEMPT and the holder's text), TTL in ms, the lowest token that is good enough
+-- ARGV: the share (ATTEMPT and the holder's text), TTL in ms, the lowest token that is good enough, the retention in ms
 --
 -- Replies: granted TOKEN TOKEN, held MS VALUE, cancelled, ahead NOW or full; they mean the same as those of acquire.lua
 local lock, state, queue, shares, cancelled = unpack(KEYS)
-local share, ttl, min = unpack(ARGV)
+local share, ttl, min, retention = unpack(ARGV)
 local attempt = string.sub(share, 1, 32)
 if redis.call('EXISTS', cancelled) == 1 then return 'cancelled' end
 
 local value = redis.call('GET', lock)
 local owner, token = string.match(value or '', '^(%w+):(%d+):')
 local shared = owner == 'shared'
-local ours = owner == attempt -- release.lua or acquire.lua has given us the whole lock
+local counter, previousHolder, reader, silent = unpack(redis.call('HMGET', state, 'counter', 'holder', 'reader', 'silent'))
+-- The other scripts give a reader the whole lock for a moment, before it shares it or after it has. That
+-- keeps no other reader out.
+local ours = owner == attempt or owner and owner == reader
+local borrowed = ours and owner ~= attempt
 if value and not shared and not ours then return 'held ' .. redis.call('PTTL', lock) .. ' ' .. value end
+
+local time = redis.call('TIME')
+local now = time[1] * 1000000 + time[2]
+
+-- isFrozen reports whether a waiter has not asked for a whole TTL since it first kept a reader out. A
+-- frozen process stays subscribed, so nothing else shows it. acquire.lua deletes the field when it asks.
+local function isFrozen(waiter, waiterTTL)
+  local since = silent and string.match(silent, waiter .. ' (%d+)')
+  if since then return now - since > waiterTTL * 1000 end
+  redis.pcall('HSET', state, 'silent', string.format('%s %.0f', waiter, now)) -- needs memory, and a refusal must not
+  if not counter then redis.pcall('PEXPIRE', state, retention) end
+  return false
+end
 
 -- Only processes that listen count, because we cannot see whether the others are still alive.
 local entry, woken = nil, {}
 for _, e in ipairs(redis.call('LRANGE', queue, 0, -1)) do
-  local id, mode, channel = string.match(e, '^(%x+) (%l+) %d+ %d+ %d+ (.*)$')
+  local id, mode, waiterTTL, channel = string.match(e, '^(%x+) (%l+) (%d+) %d+ %d+ (.*)$')
   if id == attempt then
     entry = e
   elseif mode ~= 'reserve' and (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) > 0 then
-    if mode == 'listen' then -- wants the lock alone
-      if shared and not entry and not redis.call('ZSCORE', shares, share) then
-        return 'held ' .. redis.call('PTTL', lock) .. ' ' .. value
-      end
-      break
+    if mode ~= 'listen' then -- wants to share, too
+      table.insert(woken, {channel, id})
+    elseif not (borrowed or shared and not entry and not redis.call('ZSCORE', shares, share)) then
+      break -- we are ahead of this writer
+    elseif isFrozen(id, waiterTTL) then
+      redis.call('LREM', queue, 1, e)
+      redis.call('HDEL', state, 'silent')
+    else
+      return 'held ' .. redis.call('PTTL', lock) .. ' ' .. value
     end
-    table.insert(woken, {channel, id})
   end
 end
 
-local time = redis.call('TIME')
-local now = time[1] * 1000000 + time[2]
-if not token or token - min < 0 then
-  local counter, previousHolder = unpack(redis.call('HMGET', state, 'counter', 'holder'))
-  if min - math.max(counter or 0, now) > 86400000000 then return string.format('ahead %.0f', now) end
+if not token or borrowed or token - min < 0 then
+  if min - math.max(counter or 0, now) > MAX_AHEAD then return string.format('ahead %.0f', now) end
   token = math.max(now, (counter or 0) + 1, min + 1)
   if token >= 2^53 then return 'full' end
   token = string.format('%.0f', token)
-  if previousHolder then redis.call('HSET', state, 'lost', previousHolder) end
-  if previousHolder and not value then redis.call('DEL', queue) end -- its waiters may be frozen, too; see acquire.lua
+  if previousHolder and not value then
+    redis.call('HSET', state, 'lost', previousHolder)
+    redis.call('DEL', queue) -- its waiters may be frozen, too; see acquire.lua
+  end
   redis.call('HSET', state, 'counter', token)
 end
-redis.call('PEXPIRE', state, 615600000) -- each time, because the counter does not change while the lock is shared
+-- Each time, because the counter does not change while the lock is shared.
+redis.call('PEXPIREAT', state, string.format('%.0f', math.max(token, now) / 1000 + retention))
 if not shared then
   redis.call('HDEL', state, 'holder')
   redis.call('DEL', shares) -- these have been lost

@@ -32,13 +32,14 @@ if expiry and expiry - now > 0 then
     redis.call('SET', lock, 'shared:' .. token .. ':' .. token .. ':' .. string.sub(last[1], 34) .. '+', 'PXAT', expiry)
   elseif redis.call('EXISTS', queue) == 1 then
     reply = 'last'
-    redis.call('HSET', state, 'holder', token)
+    redis.call('HSET', state, 'holder', token, 'reader', attempt)
+    redis.call('PEXPIRE', state, ms, 'NX') -- it may have expired while the lock was shared
     redis.call('SET', lock, attempt .. ':' .. token .. ':' .. token .. '+', 'PX', 1000)
   else
     redis.call('DEL', lock)
   end
 end
 
--- If only this note fails, the attempt has left nothing on the server; see release.lua.
+-- If only this tombstone fails, the attempt has left nothing on the server; see release.lua.
 redis.pcall('SET', cancelled, reply == 'last' and 'released' or reply, 'PX', ms)
 return reply

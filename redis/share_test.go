@@ -47,6 +47,7 @@ func renewOne(d *driver, r lease.Request, g lease.Grant) error {
 }
 
 func TestNothingLateChangesForHowLongALockIsKept(t *testing.T) {
+	t.Parallel()
 	d, s := startDriver(t)
 	ctx, r := testlock.Long(t), attempt("1", false)
 	g := mustTry(t, d, r)
@@ -73,6 +74,7 @@ func TestNothingLateChangesForHowLongALockIsKept(t *testing.T) {
 }
 
 func TestCallsForSharedLocksCanBeRepeated(t *testing.T) {
+	t.Parallel()
 	d, s := startDriver(t)
 	ctx, a, b := testlock.Long(t), attempt("1", true), attempt("2", true)
 	g := mustTry(t, d, a)
@@ -111,6 +113,7 @@ func TestCallsForSharedLocksCanBeRepeated(t *testing.T) {
 
 // A process can die while it passes on a lock that it was the last to share.
 func TestALockThatTheLastShareLeavesBehindIsFreeAfterASecond(t *testing.T) {
+	t.Parallel()
 	d, s := startDriver(t)
 	ctx, r := testlock.Long(t), attempt("1", true)
 	g := mustTry(t, d, r)
@@ -119,7 +122,7 @@ func TestALockThatTheLastShareLeavesBehindIsFreeAfterASecond(t *testing.T) {
 	for range 2 { // the reply to the first call is lost
 		require.Equal(t, "last", d.node.Run(ctx, releaseShareScript.Call(keys, shareOf(r), "1000")).Value)
 	}
-	_, err := d.Try(ctx, attempt("2", true))
+	_, err := d.Try(ctx, attempt("2", false))
 	require.ErrorIs(t, err, fencelock.ErrHeld)
 	testlock.Eventually(t, func() bool { return s.Do("GET", r.Key) == nil }, "it is free")
 	require.Greater(t, mustTry(t, d, attempt("3", false)).First, g.First)
@@ -127,15 +130,17 @@ func TestALockThatTheLastShareLeavesBehindIsFreeAfterASecond(t *testing.T) {
 
 // The counter does not change while a lock is shared. It must not expire all the same.
 func TestTheCounterOutlivesASharedLock(t *testing.T) {
+	t.Parallel()
 	d, s := startDriver(t)
 	r := attempt("1", true)
 	mustTry(t, d, r)
 	s.Do("PEXPIRE", d.ownKey(r.Key, stateKey), "10000")
 	mustTry(t, d, attempt("2", true))
-	require.Greater(t, s.Do("PTTL", d.ownKey(r.Key, stateKey)), (7 * 24 * time.Hour).Milliseconds())
+	require.Greater(t, s.Do("PTTL", d.ownKey(r.Key, stateKey)), (defaultRetention - time.Minute).Milliseconds())
 }
 
 func TestASharedLockRespectsThoseOfOtherClients(t *testing.T) {
+	t.Parallel()
 	d, s := startDriver(t)
 	s.Do("SET", "fencelock/n", "somebody", "NX", "PX", "60000")
 	for _, mode := range []string{noQueue, listen} {
@@ -147,6 +152,7 @@ func TestASharedLockRespectsThoseOfOtherClients(t *testing.T) {
 }
 
 func TestASharedLockCannotBeOneOfOurOwnKeys(t *testing.T) {
+	t.Parallel()
 	d, s := startDriver(t)
 	r := attempt("1", true)
 	r.Key = d.ownKey(r.Key, queueKey)
@@ -156,6 +162,7 @@ func TestASharedLockCannotBeOneOfOurOwnKeys(t *testing.T) {
 }
 
 func TestSharedIsRefusedOnACluster(t *testing.T) {
+	t.Parallel()
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}})
 	defer client.Close()
 	l, err := New(client)
@@ -167,6 +174,7 @@ func TestSharedIsRefusedOnACluster(t *testing.T) {
 
 // If a holder was frozen until its lock expired, those in the queue may be frozen, too. Each would block the lock for a TTL.
 func TestASharedLockIsNotPassedToTheWaitersOfAnExpiredOne(t *testing.T) {
+	t.Parallel()
 	d, s := startDriver(t)
 	ctx, holder, waiter, reader := testlock.Long(t), attempt("1", false), attempt("2", false), attempt("3", true)
 	mustTry(t, d, holder)
@@ -177,4 +185,90 @@ func TestASharedLockIsNotPassedToTheWaitersOfAnExpiredOne(t *testing.T) {
 
 	require.NoError(t, d.Release(ctx, reader, mustTry(t, d, reader)))
 	require.Nil(t, s.Do("GET", holder.Key))
+}
+
+// Between share_release.lua and release.lua, the last reader has the whole lock.
+func TestTheLastReaderKeepsNoOtherReaderOut(t *testing.T) {
+	t.Parallel()
+	d, s := startDriver(t)
+	r := attempt("1", true)
+	g := mustTry(t, d, r)
+	s.Do("RPUSH", d.ownKey(r.Key, queueKey), "somebody")
+	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.ownKey(r.Key, sharesKey), d.cancelledKey(r)}
+	require.Equal(t, "last", d.node.Run(testlock.Long(t), releaseShareScript.Call(keys, shareOf(r), "60000")).Value)
+	next := attempt("2", true)
+	nextGrant := mustTry(t, d, next)
+	require.Greater(t, nextGrant.First, g.First, "nobody shares the old token any more")
+	require.NoError(t, d.Release(testlock.Long(t), r, g))
+	require.NoError(t, renewOne(d, next, nextGrant))
+}
+
+// A reader that wants to queue gets the whole lock if it is free, and shares it with its next call.
+func TestAReaderThatIsAboutToShareKeepsNoOtherReaderOut(t *testing.T) {
+	t.Parallel()
+	d, _ := startDriver(t)
+	r := attempt("1", true)
+	a, err := d.acquire(testlock.Long(t), r, listenToShare)
+	require.NoError(t, err)
+	require.Equal(t, "granted", a.kind)
+	_, err = d.Try(testlock.Long(t), attempt("3", false))
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	require.Equal(t, mustTry(t, d, attempt("2", true)).First, mustTry(t, d, r).First)
+}
+
+// The time for which a frozen writer keeps readers out and the time for which it then has the lock add
+// up to one TTL.
+func TestAWriterThatDoesNotAskLosesItsTurn(t *testing.T) {
+	t.Parallel()
+	d, s := startDriver(t)
+	ctx, reader, writer := testlock.Long(t), attempt("1", true), attempt("2", false)
+	reader.TTL, writer.TTL = 100*time.Hour, time.Hour
+	messages := d.inbox.add(writer.Attempt)
+	defer func() {
+		d.inbox.remove(writer.Attempt)
+		require.NoError(t, d.Idle(ctx))
+	}()
+	d.inbox.mode(0)
+	<-messages // it has subscribed
+	asks := func(want string) {
+		t.Helper()
+		a, err := d.ask(ctx, writer, listen)
+		require.NoError(t, err)
+		require.Equal(t, want, a.kind)
+		s.Do("PERSIST", d.ownKey(writer.Key, queueKey)) // as other waiters would keep it alive
+	}
+	late := attempt("3", true)
+	keptOut := func() {
+		t.Helper()
+		a, err := d.ask(ctx, late, noQueue)
+		require.NoError(t, err)
+		require.Equal(t, "held", a.kind)
+	}
+	g := mustTry(t, d, reader)
+	for range 4 { // as long as it asks, it keeps its turn
+		asks("queued")
+		keptOut()
+		passTime(t, s, 40*time.Minute)
+		keptOut()
+	}
+	passTime(t, s, 40*time.Minute)
+	require.NoError(t, d.Release(ctx, late, mustTry(t, d, late)))
+
+	late = attempt("4", true)
+	asks("queued")
+	keptOut()
+	passTime(t, s, 40*time.Minute)
+	require.NoError(t, d.Release(ctx, reader, g))
+	require.Empty(t, <-messages, "no tokens, because it must not count on a whole TTL")
+	require.InDelta(t, (20 * time.Minute).Milliseconds(), s.Do("PTTL", writer.Key), 60_000)
+	asks("granted")
+	require.InDelta(t, time.Hour.Milliseconds(), s.Do("PTTL", writer.Key), 60_000)
+}
+
+// passTime also waits until the server uses the new time.
+func passTime(t *testing.T, s *testserver.Redis, d time.Duration) {
+	t.Helper()
+	s.Do("SET", "timer", "", "PX", millis(d))
+	s.StepClock(d)
+	testlock.Eventually(t, func() bool { return s.Do("GET", "timer") == nil }, "the server's clock moves")
 }

@@ -17,6 +17,7 @@ import (
 )
 
 func TestTokensRiseAcrossAFailover(t *testing.T) {
+	t.Parallel()
 	pair := testserver.RedisPair(t)
 	before, after := open(t, dial(t, pair.Primary.Addr())), open(t, dial(t, pair.Replica.Addr()))
 	cycle(t, before, "n")
@@ -35,6 +36,7 @@ func TestTokensRiseAcrossAFailover(t *testing.T) {
 }
 
 func TestTokensRiseAfterTheCounterIsLost(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	var last fencelock.Token
@@ -63,6 +65,7 @@ func TestTokensRiseAfterTheCounterIsLost(t *testing.T) {
 }
 
 func TestCountersExpire(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	client := dial(t, s.Addr())
 	l := open(t, client)
@@ -73,7 +76,7 @@ func TestCountersExpire(t *testing.T) {
 	require.NoError(t, err)
 	for _, key := range []string{stateOf("fencelock/n"), tokenOf("n")} {
 		left := time.Duration(s.Do("PTTL", key).(int64)) * time.Millisecond
-		require.InDelta(t, (7*day + 90*time.Minute).Minutes(), left.Minutes(), 92, "%s", key)
+		require.InDelta(t, (7 * day).Minutes(), left.Minutes(), 1, "%s", key)
 	}
 	for range 5 { // in use, at any time of the day
 		stepClock(t, s, 5*time.Hour)
@@ -89,13 +92,14 @@ func TestCountersExpire(t *testing.T) {
 }
 
 func TestCounterAheadOfTheClockLivesLonger(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	ahead := fencelock.Token(serverMicros(t, s) + (23 * time.Hour).Microseconds())
 	last := cycle(t, l, "n", fencelock.MinToken(ahead))
 	require.Greater(t, last, ahead)
 	left := time.Duration(s.Do("PTTL", stateOf("fencelock/n")).(int64)) * time.Millisecond
-	require.InDelta(t, (7*day + 23*time.Hour + 90*time.Minute).Minutes(), left.Minutes(), 92)
+	require.InDelta(t, (7*day + 23*time.Hour).Minutes(), left.Minutes(), 1)
 	stepClock(t, s, 7*day+time.Hour)
 	require.Greater(t, cycle(t, l, "n"), last, "the counter is still there")
 	stepClock(t, s, day)
@@ -103,6 +107,7 @@ func TestCounterAheadOfTheClockLivesLonger(t *testing.T) {
 }
 
 func TestMinTokenFarAheadIsRefused(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l, other := open(t, dial(t, s.Addr())), open(t, dial(t, s.Addr()))
 	first := cycle(t, l, "n")
@@ -134,6 +139,7 @@ func TestMinTokenFarAheadIsRefused(t *testing.T) {
 
 // Lua's numbers cannot hold all integers from 2^53 on. The scripts must neither lose digits before that nor go beyond it.
 func TestTokensAreExact(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	tokens, err := redis.NewTokens(dial(t, s.Addr()))
@@ -169,8 +175,7 @@ func tokenOf(name string) string { return "fencelock/{fencelock/" + name + "}:to
 
 func TestCounterNeverRunsAheadOfTheClock(t *testing.T) {
 	s := testserver.StartRedis(t)
-	const lockers, goroutines = 3, 10
-	end := time.Now().Add(3 * time.Second)
+	const lockers, goroutines, grants = 3, 10, 20_000
 	var all sync.WaitGroup
 	var handOffs atomic.Int64
 	var last atomic.Int64
@@ -178,7 +183,7 @@ func TestCounterNeverRunsAheadOfTheClock(t *testing.T) {
 		l := open(t, dial(t, s.Addr()))
 		for range goroutines {
 			all.Go(func() {
-				for time.Now().Before(end) {
+				for handOffs.Load() < grants {
 					lock, err := l.Acquire(context.Background(), "hot")
 					if err != nil {
 						t.Error(err)
@@ -197,18 +202,19 @@ func TestCounterNeverRunsAheadOfTheClock(t *testing.T) {
 		}
 	}
 	worst := int64(math.MinInt64)
-	for time.Now().Before(end) {
+	for ; handOffs.Load() < grants && !t.Failed(); time.Sleep(time.Millisecond) {
 		if s.Do("EXISTS", stateOf("fencelock/hot")) == int64(1) {
 			c := counter(t, s, "fencelock/hot")
 			worst = max(worst, c-serverMicros(t, s))
 		}
 	}
 	all.Wait()
+	worst = max(worst, counter(t, s, "fencelock/hot")-serverMicros(t, s))
 	require.LessOrEqual(t, worst, int64(1000), "microseconds ahead")
-	require.Greater(t, handOffs.Load(), int64(1000))
 }
 
 func TestTokenSource(t *testing.T) {
+	t.Parallel()
 	s := testserver.StartRedis(t)
 	var source fencelock.TokenSource
 	source, err := redis.NewTokens(dial(t, s.Addr()))

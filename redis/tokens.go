@@ -6,6 +6,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
@@ -13,18 +14,22 @@ import (
 // microseconds. So the tokens rise even if the counter is lost, as long as the clock is not set back. It is safe for
 // concurrent use.
 type Tokens struct {
-	node   *redisnode.Node
-	prefix string
+	node      *redisnode.Node
+	prefix    string
+	retention string // in ms
 }
 
-// NewTokens returns a token source. It accepts only the option [fencelock.Prefix]. Redis keeps a counter for 7 days
-// after its last use.
+// NewTokens returns a token source. It accepts the options [fencelock.Prefix] and [Retention].
 func NewTokens(client Client, opts ...fencelock.Option) (*Tokens, error) {
-	node, prefix, err := nodeAndPrefix("NewTokens", client, opts)
+	node, set, err := setUp("NewTokens", option.ForNames, client, opts, retentionKey)
 	if err != nil {
 		return nil, err
 	}
-	return &Tokens{node, prefix}, nil
+	retention, err := retentionOf(set)
+	if err != nil {
+		return nil, fmt.Errorf("fencelock: redis.NewTokens: %w", err)
+	}
+	return &Tokens{node, set.Prefix, retention}, nil
 }
 
 // Next returns a token that is greater than all tokens that any source on this server, with the same prefix, has
@@ -33,7 +38,7 @@ func (t *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error)
 	if err := lease.CheckName(name); err != nil {
 		return 0, err
 	}
-	res := t.node.Run(ctx, nextScript.Call([]string{redisnode.OwnKey(t.prefix, t.prefix+name, tokenKey)}))
+	res := t.node.Run(ctx, nextScript.Call([]string{redisnode.OwnKey(t.prefix, t.prefix+name, tokenKey)}, t.retention))
 	words, err := res.Words(1)
 	switch {
 	case err != nil:

@@ -51,10 +51,7 @@ const subsetNames = 6
 // competeForSubsets has 16 goroutines of four Lockers ask for random names in a random order, some of
 // them with a short timeout.
 func competeForSubsets(t *testing.T, open func() fencelock.Locker) {
-	rounds := 300
-	if testing.Short() {
-		rounds = 50
-	}
+	calls := rounds(20, 300) // of each goroutine
 	var inUse [subsetNames]atomic.Bool
 	var got atomic.Int32
 	var all sync.WaitGroup
@@ -62,7 +59,7 @@ func competeForSubsets(t *testing.T, open func() fencelock.Locker) {
 		locker := open()
 		for range 4 {
 			all.Go(func() {
-				for range rounds {
+				for range calls {
 					picked := rand.Perm(subsetNames)[:1+rand.IntN(3)]
 					var names []string
 					for _, i := range picked {
@@ -96,6 +93,6 @@ func competeForSubsets(t *testing.T, open func() fencelock.Locker) {
 		}
 	}
 	all.Wait()
-	t.Logf("%d of %d calls got their locks", got.Load(), 16*rounds)
-	require.Greater(t, int(got.Load()), 16*rounds/2)
+	t.Logf("%d of %d calls got their locks", got.Load(), 16*calls)
+	require.Greater(t, int(got.Load()), 16*calls/2)
 }

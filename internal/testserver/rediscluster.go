@@ -11,16 +11,18 @@ const (
 	clusterSlots = 16384
 )
 
-// Cluster is a Redis Cluster of three masters without replicas.
+// Cluster is a Redis Cluster of three masters. It has no replicas until AddReplica.
 type Cluster struct {
 	Nodes []*Redis
+
+	args []string
 }
 
 // RedisCluster starts a cluster and waits until all of its nodes serve (two seconds, which Redis waits itself). A node
 // that is down takes its own slots with it, not the others'. args are given to all nodes.
 func RedisCluster(tb testing.TB, args ...string) *Cluster {
 	tb.Helper()
-	c := &Cluster{}
+	c := &Cluster{args: args}
 	for i := range clusterSize {
 		n := startClusterNode(tb, args)
 		c.Nodes = append(c.Nodes, n)
@@ -49,7 +51,49 @@ func (c *Cluster) Addrs() []string {
 	return addrs
 }
 
-// Node returns the node that owns a key.
+// AddReplica starts a replica of master, and waits until it has its first copy and all masters know it.
+func (c *Cluster) AddReplica(master *Redis) *Redis {
+	tb := master.tb
+	tb.Helper()
+	replica := startClusterNode(tb, c.args)
+	for _, n := range c.Nodes {
+		host, port := hostPort(n.Addr())
+		replica.Do("CLUSTER", "MEET", host, port, n.busPort)
+	}
+	id := master.clusterID()
+	ok := poll(startTime, func() bool { _, err := replica.Try("CLUSTER", "REPLICATE", id); return err == nil }) &&
+		poll(startTime, func() bool { return strings.Contains(master.Info("replication")["slave0"], "state=online") })
+	for _, n := range c.Nodes {
+		ok = ok && poll(startTime, func() bool { return len(n.Do("CLUSTER", "REPLICAS", id).([]any)) > 0 })
+	}
+	if !ok || !poll(startTime, func() bool { return replica.Info("replication")["master_link_status"] == "up" }) {
+		tb.Fatalf("testserver: the replica does not join: %v", replica.Do("CLUSTER", "NODES"))
+	}
+	return replica
+}
+
+// BeginMove begins to move the slot of key to another node, as redis-cli does when it reshards.
+// finish moves the keys and hands the slot over.
+func (c *Cluster) BeginMove(key string, from, to *Redis) (finish func()) {
+	from.tb.Helper()
+	slot := strconv.Itoa(clusterSlot(key))
+	to.Do("CLUSTER", "SETSLOT", slot, "IMPORTING", from.clusterID())
+	from.Do("CLUSTER", "SETSLOT", slot, "MIGRATING", to.clusterID())
+	return func() {
+		from.tb.Helper()
+		host, port := hostPort(to.Addr())
+		for _, k := range from.Do("CLUSTER", "GETKEYSINSLOT", slot, "100000").([]any) {
+			from.Do("MIGRATE", host, port, k.(string), "0", "10000")
+		}
+		for _, n := range append([]*Redis{to, from}, c.Nodes...) {
+			n.Do("CLUSTER", "SETSLOT", slot, "NODE", to.clusterID())
+		}
+	}
+}
+
+func (r *Redis) clusterID() string { return r.Do("CLUSTER", "MYID").(string) }
+
+// Node returns the node that owns a key when the cluster starts.
 func (c *Cluster) Node(key string) *Redis {
 	i := 0
 	for clusterSlot(key) >= (i+1)*clusterSlots/clusterSize {
