@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -82,6 +84,14 @@ func (p listed) within() string {
 // path.
 func list(t *testing.T) map[string]listed {
 	t.Helper()
+	packages, err := listOnce()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return packages
+}
+
+var listOnce = sync.OnceValues(func() (map[string]listed, error) {
 	// go test caches the result of this test until a directory changes that the test itself has
 	// read. It does not notice which files go list reads, so read all directories here.
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
@@ -91,26 +101,26 @@ func list(t *testing.T) map[string]listed {
 		return err
 	})
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
 	cmd := exec.Command("go", "list", "-deps", "-json=ImportPath,Standard,Module,Deps", "./...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("go list: %v\n%s", err, &stderr)
+		return nil, fmt.Errorf("go list: %w\n%s", err, &stderr)
 	}
 	packages := map[string]listed{}
 	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
 		var p listed
 		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
-			return packages
+			return packages, nil
 		} else if err != nil {
-			t.Fatal(err)
+			return nil, err
 		}
 		packages[p.ImportPath] = p
 	}
-}
+})
 
 // dependencies returns the packages of this module, and the other modules, that a package depends
 // on.
