@@ -87,6 +87,9 @@ func newSessions(m method, pool *pgxpool.Pool, opts []fencelock.Option) (*Locker
 	})
 }
 
+// HasScopes implements lease.Scoper.
+func (s *sessions) HasScopes() bool { return s.db.HasScopes() }
+
 // Scope implements lease.Scoper.
 func (s *sessions) Scope(ctx context.Context) (string, error) { return s.db.Scope(ctx) }
 
@@ -134,7 +137,7 @@ func (s *lockSession) Lock(ctx context.Context, r lease.Request, wait bool) (g l
 // lock starts again after a conflict. A deadlock is possible among the tickets of sessions that take
 // their places at the same moment, and a new place at the end resolves it.
 func (s *lockSession) lock(ctx context.Context, r lease.Request, wait bool) (g lease.Grant, err error) {
-	s.tables = s.db.t.In(scopeOf(r))
+	s.tables = s.db.t.In(r.Scope)
 	again := false
 	err = sqlkit.Retry(ctx, pgstore.IsConflict, func() (err error) {
 		if again {
@@ -148,8 +151,6 @@ func (s *lockSession) lock(ctx context.Context, r lease.Request, wait bool) (g l
 	})
 	return g, err
 }
-
-func scopeOf(lease.Request) string { return "" }
 
 func (s *lockSession) lockOnce(ctx context.Context, r lease.Request, wait bool) (g lease.Grant, err error) {
 	c := &claim{session: s.name, lock: s.method.number(r.Key)}

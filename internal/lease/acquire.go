@@ -91,6 +91,7 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 	began := time.Now()
 	r := Request{
 		Key:     e.key,
+		Scope:   e.scope,
 		Attempt: newAttemptID(),
 		TTL:     w.settings.TTL,
 		Min:     fencelock.Token(w.settings.MinToken),

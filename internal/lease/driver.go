@@ -10,6 +10,7 @@ import (
 // Request describes one attempt to get one lock.
 type Request struct {
 	Key     string          // prefix + name
+	Scope   string          // see Scoper; usually empty
 	Attempt string          // 32 random hex digits; two requests with the same ones are the same attempt
 	TTL     time.Duration   // wanted
 	Min     fencelock.Token // all tokens of the grant must be greater; for a shared lock, see Sharer

@@ -21,7 +21,8 @@ const (
 // they can pass the lock on. Each call for a shared lock has its own.
 type entryID struct {
 	name     string
-	sharedID int // 0 for the exclusive lock, otherwise a number that no other entry has
+	scope    string // see Scoper
+	sharedID int    // 0 for the exclusive lock, otherwise a number that no other entry has
 }
 
 // entry tracks one name for exclusive locks, or one call for a shared lock. Locker.mu protects it.
@@ -47,6 +48,7 @@ type entry struct {
 // waiter is one call of Acquire or TryAcquire.
 type waiter struct {
 	ctx      context.Context // of the call, for its values
+	scope    string          // see Scoper
 	settings *option.Set     // never changed, because calls without options share it
 	start    time.Time       // when the call began
 	deadline time.Time       // when the wait ends, or zero if it has no limit

@@ -14,9 +14,10 @@ import (
 // Locker is the engine of one backend's Locker.
 type Locker struct {
 	driver   Driver
-	queuer   Queuer // nil if the server has no queue
-	waker    Waker  // nil if the server cannot wake waiters
-	keeper   Keeper // nil if the server cannot keep a lock taken after its release
+	queuer   Queuer  // nil if the server has no queue
+	waker    Waker   // nil if the server cannot wake waiters
+	keeper   Keeper  // nil if the server cannot keep a lock taken after its release
+	scopes   *scopes // nil if a name is the same lock for all callers
 	defaults option.Set
 	events   *eventQueue // nil if nobody observes
 
@@ -62,6 +63,7 @@ func New(d Driver, s option.Set) *Locker {
 		clockJump: clockJump,
 		entries:   make(map[entryID]*entry),
 	}
+	l.scopes = newScopes(d)
 	l.queuer, _ = d.(Queuer)
 	l.waker, _ = d.(Waker)
 	l.keeper, _ = d.(Keeper)
@@ -144,6 +146,11 @@ func (l *Locker) waitForLock(name string, w *waiter) error {
 	}
 	w.try = w.try || w.settings.Once
 	w.deadline, _ = ctx.Deadline()
+	if l.scopes != nil {
+		if err := l.scopes.find(ctx, name, w); err != nil {
+			return err
+		}
+	}
 	for {
 		if err := l.waitOnce(ctx, name, w); err != errLostUnseen {
 			return err
@@ -166,7 +173,7 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 		l.mu.Unlock()
 		return wrap("acquire", name, fencelock.ErrClosed)
 	}
-	id := entryID{name: name}
+	id := entryID{name: name, scope: w.scope}
 	if w.settings.Shared {
 		l.lastSharedID++
 		id.sharedID = l.lastSharedID
@@ -257,6 +264,9 @@ func (l *Locker) Close(ctx context.Context) error {
 	l.mu.Lock()
 	if !l.closed {
 		l.closed = true
+		if l.scopes != nil {
+			l.scopes.close()
+		}
 		for _, e := range l.entries {
 			for w := e.firstLocked(); w != nil; w = e.firstLocked() {
 				e.finishLocked(w, nil, wrap("acquire", e.name, fencelock.ErrClosed))

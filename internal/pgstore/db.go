@@ -94,13 +94,13 @@ func (d *DB) findSchema(ctx context.Context, c Conn) (schema string, err error) 
 	return schema, err
 }
 
-// Scope implements lease.Scoper. If the tables may be other ones for each caller, it returns the
-// schema of those that ctx leads to. All statements of the attempt name this schema, because
-// renewals, clean-ups and connections of our own do not get the caller's search_path.
+// HasScopes implements lease.Scoper: the tables may be other ones for each caller.
+func (d *DB) HasScopes() bool { return d.tables.schema == "" && d.pool.SetsSearchPath() }
+
+// Scope implements lease.Scoper. It returns the schema of the tables that ctx leads to. All statements
+// of the attempt name this schema, because renewals, clean-ups and connections of our own do not get
+// the caller's search_path.
 func (d *DB) Scope(ctx context.Context) (schema string, err error) {
-	if d.tables.schema != "" || !d.pool.SetsSearchPath() {
-		return "", nil
-	}
 	err = d.Do(ctx, func(c Conn) (err error) {
 		schema, err = d.findSchema(ctx, c)
 		return err

@@ -22,11 +22,16 @@ type Leases struct {
 	table *leaseTable
 }
 
+var _ lease.Scoper = (*Leases)(nil)
+
 // NewLeases returns the driver for a Locker with these settings. If listener is nil, waiters poll.
 func NewLeases(db *DB, listener sqllease.Listener, set option.Set) *Leases {
 	t := &leaseTable{db: db}
 	return &Leases{sqllease.New(t, listener, set), t}
 }
+
+// HasScopes implements lease.Scoper.
+func (l *Leases) HasScopes() bool { return l.table.db.HasScopes() }
 
 // Scope implements lease.Scoper.
 func (l *Leases) Scope(ctx context.Context) (string, error) { return l.table.db.Scope(ctx) }
@@ -93,7 +98,7 @@ func (t *leaseTable) Take(ctx context.Context, a sqllease.Attempt) (lease.Grant,
 		Key(a.Key), a.Attempt, a.TTL.Microseconds(), int64(a.Min) + 1, int64(max(1, a.Tokens) - 1),
 		a.QueueID, a.Holder, sqlkit.Label(a.Key),
 	}
-	unknown, err := t.do(ctx, scopeOf(a), func(c Conn, tables *Tables) error {
+	unknown, err := t.do(ctx, a.Scope, func(c Conn, tables *Tables) error {
 		g.Since, granted = time.Now(), false
 		return c.Query(ctx, tables.SQL(takeLease), args, func(row Scanner) error {
 			granted = true
@@ -110,7 +115,7 @@ func (t *leaseTable) Create(ctx context.Context, a sqllease.Attempt) (lease.Gran
 }
 
 func (t *leaseTable) Enqueue(ctx context.Context, a sqllease.Attempt) (row sqllease.Row, err error) {
-	_, err = t.do(ctx, scopeOf(a), func(c Conn, tables *Tables) error {
+	_, err = t.do(ctx, a.Scope, func(c Conn, tables *Tables) error {
 		var left int64
 		row = sqllease.Row{Exists: true, Sent: time.Now()}
 		failure := QueryRow(ctx, c, tables.SQL(enqueue), []any{Key(a.Key), a.Attempt, a.QueueID},
@@ -196,7 +201,7 @@ func (t *leaseTable) Renew(ctx context.Context, as []sqllease.Attempt, gs []leas
 
 func (t *leaseTable) RenewOne(ctx context.Context, a sqllease.Attempt) (sent time.Time, err error) {
 	var renewed bool
-	_, err = t.do(ctx, scopeOf(a), func(c Conn, tables *Tables) (err error) {
+	_, err = t.do(ctx, a.Scope, func(c Conn, tables *Tables) (err error) {
 		sent = time.Now()
 		renewed, err = Run(ctx, c.Unprepared(), tables.SQL(renewLease), Key(a.Key), a.Attempt, a.TTL.Microseconds())
 		return err
@@ -208,15 +213,15 @@ func (t *leaseTable) RenewOne(ctx context.Context, a sqllease.Attempt) (sent tim
 }
 
 func (t *leaseTable) Release(ctx context.Context, a sqllease.Attempt) (bool, error) {
-	return t.run(ctx, scopeOf(a), releaseLease, Key(a.Key), a.Attempt)
+	return t.run(ctx, a.Scope, releaseLease, Key(a.Key), a.Attempt)
 }
 
 func (t *leaseTable) Keep(ctx context.Context, a sqllease.Attempt, left time.Duration) (bool, error) {
-	return t.run(ctx, scopeOf(a), keepLease, Key(a.Key), a.Attempt, a.QueueID, left.Microseconds())
+	return t.run(ctx, a.Scope, keepLease, Key(a.Key), a.Attempt, a.QueueID, left.Microseconds())
 }
 
 func (t *leaseTable) Cancel(ctx context.Context, a sqllease.Attempt) error {
-	_, err := t.run(ctx, scopeOf(a), cancelAttempt, Key(a.Key), sqlkit.Label(a.Key), a.Attempt, a.QueueID, a.Durable)
+	_, err := t.run(ctx, a.Scope, cancelAttempt, Key(a.Key), sqlkit.Label(a.Key), a.Attempt, a.QueueID, a.Durable)
 	return err
 }
 
@@ -240,9 +245,9 @@ func batches(as []sqllease.Attempt) []*batch {
 	var all []*batch
 	last := map[string]*batch{}
 	for i, a := range as {
-		b := last[scopeOf(a)]
+		b := last[a.Scope]
 		if b == nil || len(b.attempts) == maxBatch {
-			b = &batch{scope: scopeOf(a)}
+			b = &batch{scope: a.Scope}
 			last[b.scope], all = b, append(all, b)
 		}
 		b.attempts, b.index = append(b.attempts, a), append(b.index, i)
@@ -250,7 +255,6 @@ func batches(as []sqllease.Attempt) []*batch {
 	return all
 }
 
-func scopeOf(a sqllease.Attempt) string   { return "" }
 func keyOf(a sqllease.Attempt) string     { return HexKey(a.Key) }
 func attemptOf(a sqllease.Attempt) string { return a.Attempt }
 

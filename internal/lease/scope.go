@@ -1,0 +1,50 @@
+package lease
+
+import (
+	"context"
+)
+
+// Scoper is a Driver on whose server the same name may be another lock for each caller, for example
+// because each tenant has its own schema. The engine passes a lease on only within its scope.
+type Scoper interface {
+	// HasScopes reports whether the engine has to call Scope. It is asked once.
+	HasScopes() bool
+
+	// Scope returns the scope of the caller whose ctx this is. It is called once for each call that
+	// acquires a lock, and may send a request. All requests of the attempt have the result in
+	// Request.Scope.
+	Scope(ctx context.Context) (string, error)
+}
+
+// scopes belongs to a Locker whose driver has scopes.
+type scopes struct {
+	driver Scoper
+	open   context.Context // ends when the Locker is closed
+	close  context.CancelFunc
+}
+
+// newScopes returns nil if d has no scopes.
+func newScopes(d Driver) *scopes {
+	scoper, ok := d.(Scoper)
+	if !ok || !scoper.HasScopes() {
+		return nil
+	}
+	s := &scopes{driver: scoper}
+	s.open, s.close = context.WithCancel(context.Background())
+	return s
+}
+
+// find sets w.scope. If ctx ends or the Locker is closed, it returns nil, and waitOnce reports that.
+func (s *scopes) find(ctx context.Context, name string, w *waiter) (err error) {
+	over := func() bool { return ctx.Err() != nil || s.open.Err() != nil }
+	if over() {
+		return nil
+	}
+	request, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.open, cancel)()
+	if w.scope, err = s.driver.Scope(request); err == nil || over() {
+		return nil //nolint:nilerr // see above
+	}
+	return wrap("acquire", name, unmark(err))
+}
