@@ -25,7 +25,7 @@ import (
 // driven returns the driver of leases on a database of the test's own.
 func driven(t *testing.T, set ...func(*pgxpool.Config)) (*leases, *testserver.Postgres) {
 	t.Helper()
-	server := testserver.SharedPostgres(t).NewDatabase(t)
+	server := testserver.EmptyPostgres(t)
 	config, err := pgxpool.ParseConfig(server.URL())
 	require.NoError(t, err)
 	for _, f := range set {
@@ -58,7 +58,7 @@ func blocked(t *testing.T, s *testserver.Postgres, n int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		return len(s.Strings("SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")) == n
-	}, 20*time.Second, 5*time.Millisecond, "%d sessions wait for a lock", n)
+	}, 20*time.Second, 25*time.Millisecond, "%d sessions wait for a lock", n)
 }
 
 func TestReplayOfAnAttemptIsTheSameGrant(t *testing.T) {

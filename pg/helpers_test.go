@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
@@ -22,7 +23,7 @@ import (
 // that all tests share.
 func database(t testing.TB) *testserver.Postgres {
 	t.Helper()
-	s := testserver.SharedPostgres(t).NewDatabase(t)
+	s := testserver.EmptyPostgres(t)
 	migrate(t, s)
 	return s
 }
@@ -61,14 +62,7 @@ func execMode(m pgx.QueryExecMode) func(*pgxpool.Config) {
 // and 1.19 end of some (pgbouncer#822, #847). What they would end goes on then,
 // which is the harder case.
 func noCancel(c *pgxpool.Config) {
-	dial := c.ConnConfig.DialFunc
-	c.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		return withoutCancel{conn}, nil
-	}
+	wrapConns(c, func(conn net.Conn) net.Conn { return withoutCancel{conn} })
 }
 
 type withoutCancel struct{ net.Conn }
@@ -96,12 +90,21 @@ func (tracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {
 
 // These fail the test if they cannot; see testlock.
 var (
-	long       = testlock.Long
-	acquire    = testlock.Acquire
-	release    = testlock.Release
-	cycle      = testlock.Cycle
-	eventually = testlock.Eventually
+	long    = testlock.Long
+	acquire = testlock.Acquire
+	release = testlock.Release
+	cycle   = testlock.Cycle
 )
+
+// eventually waits until f returns true. The pauses grow, because most conditions cost the server a
+// process.
+func eventually(t testing.TB, f func() bool, what string) {
+	t.Helper()
+	ctx, pauses := long(t), backoff.Backoff{Min: 5 * time.Millisecond, Max: 100 * time.Millisecond}
+	for !f() {
+		require.NoError(t, pauses.Sleep(ctx), what)
+	}
+}
 
 // open returns a Locker of leases that is closed with the test.
 func open(t testing.TB, pool *pgxpool.Pool, opts ...fencelock.Option) *pg.Locker {

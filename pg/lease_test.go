@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
@@ -91,90 +90,6 @@ func TestNamesThatShareAHashElsewhere(t *testing.T) {
 	for _, name := range []string{"lock-10172", "lock-186036", long + "a", long + "b", strings.Repeat("y", 64), strings.Repeat("y", 65)} {
 		acquire(t, l, name)
 	}
-}
-
-// Locks work in each of pgx's modes of preparing and sending statements.
-func TestEveryExecMode(t *testing.T) {
-	t.Parallel()
-	server := database(t)
-	other := open(t, connect(t, server.URL()))
-	modes := []pgx.QueryExecMode{
-		pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
-		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol,
-	}
-	type held struct {
-		pool *pgxpool.Pool
-		l    *pg.Locker
-		lock fencelock.Lock
-	}
-	holds := map[pgx.QueryExecMode]held{}
-	for _, mode := range modes {
-		pool := connect(t, server.URL(), execMode(mode))
-		l := open(t, pool, fencelock.TTL(2*time.Second))
-		holds[mode] = held{pool, l, acquire(t, l, mode.String())}
-	}
-	<-time.After(3 * time.Second) // longer than the TTL: they are renewed
-	for mode, h := range holds {
-		t.Run(mode.String(), func(t *testing.T) {
-			pool, l, lock, name := h.pool, h.l, h.lock, mode.String()
-			require.NoError(t, lock.Err())
-			_, err := other.TryAcquire(long(t), name)
-			require.ErrorIs(t, err, fencelock.ErrHeld)
-			release(t, lock)
-			got, err := l.TryAny(long(t), name, name+"2")
-			require.NoError(t, err)
-			_, err = other.TryAny(long(t), got.Name())
-			require.ErrorIs(t, err, fencelock.ErrHeld)
-			s, err := l.Status(long(t), got.Name())
-			require.NoError(t, err)
-			require.Equal(t, fencelock.Status{Held: true, Holder: s.Holder, Token: got.Token(), Since: time.UnixMicro(int64(got.Token())), For: s.For}, s)
-			require.Greater(t, s.For, time.Duration(0))
-			require.NoError(t, pgx.BeginFunc(long(t), pool, func(tx pgx.Tx) error {
-				if _, err := pg.TxLock(long(t), tx, name); err != nil {
-					return err
-				}
-				f, err := pg.NewFence(tx)
-				if err != nil {
-					return err
-				}
-				return errors.Join(f.Admit(long(t), name, got.Token()), f.Strict().Admit(long(t), name, got.Token()))
-			}))
-			for _, newTokens := range []func(*pgxpool.Pool, ...fencelock.Option) (*pg.Tokens, error){pg.NewTokens, pg.NewOptimisticTokens} {
-				source, err := newTokens(pool)
-				require.NoError(t, err)
-				token, err := source.Next(long(t), name)
-				require.NoError(t, err)
-				require.Greater(t, token, lock.Token())
-			}
-			_, err = pg.Prune(long(t), pool)
-			require.NoError(t, err)
-			require.NoError(t, pg.Migrate(long(t), pool))
-		})
-	}
-}
-
-// Many connections create the rows of the same new names at the same time.
-func TestNewNamesAllAtOnce(t *testing.T) {
-	t.Parallel()
-	server := database(t)
-	var all sync.WaitGroup
-	for _, l := range []*pg.Locker{open(t, connect(t, server.URL())), open(t, connect(t, server.URL(), param("default_transaction_isolation", "serializable")))} {
-		for range 25 {
-			all.Go(func() {
-				for i := range 20 {
-					lock, err := l.Acquire(long(t), fmt.Sprint("new", i))
-					if err == nil {
-						err = lock.Release(long(t))
-					}
-					if err != nil {
-						t.Error(err)
-						return
-					}
-				}
-			})
-		}
-	}
-	all.Wait()
 }
 
 // The session's time zone does not change when a lease expires.

@@ -55,7 +55,7 @@ func TestNewRefusesWhatCannotWork(t *testing.T) {
 // Whoever forgot the tables, or connects to a standby, is told what to do.
 func TestErrorsSayWhatToDo(t *testing.T) {
 	t.Parallel()
-	bare := testserver.SharedPostgres(t).NewDatabase(t)
+	bare := testserver.EmptyPostgres(t)
 	full := database(t)
 	for advice, pool := range map[string]*pgxpool.Pool{
 		"pg/schema.sql": connect(t, bare.URL()),
@@ -87,7 +87,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 // Names that need quotes, in a schema off the search path.
 func TestOtherNamesOfTheTables(t *testing.T) {
 	t.Parallel()
-	server := testserver.SharedPostgres(t).NewDatabase(t)
+	server := testserver.EmptyPostgres(t)
 	pool := connect(t, server.URL())
 	_, err := pool.Exec(long(t), `CREATE SCHEMA "My ""odd"" schema; DROP"`)
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestOtherNamesOfTheTables(t *testing.T) {
 
 func TestMigrateAllAtOnce(t *testing.T) {
 	t.Parallel()
-	server := testserver.SharedPostgres(t).NewDatabase(t)
+	server := testserver.EmptyPostgres(t)
 	var all sync.WaitGroup
 	for range 8 {
 		pool := connect(t, server.URL(), func(c *pgxpool.Config) { c.MaxConns = 2 })
@@ -179,7 +179,7 @@ func TestDDLIsTheSchemaFile(t *testing.T) {
 	require.NoError(t, err)
 	ddl, err := pg.DDL()
 	require.NoError(t, err)
-	server := testserver.SharedPostgres(t).NewDatabase(t)
+	server := testserver.EmptyPostgres(t)
 	_, err = connect(t, server.URL()).Exec(long(t), string(text), pgx.QueryExecModeSimpleProtocol) // as people would
 	require.NoError(t, err)
 	cycle(t, open(t, connect(t, server.URL())), "n")

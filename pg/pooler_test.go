@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,7 +16,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/pg"
 )
 
 func TestSessionStylesRefuseTransactionPooling(t *testing.T) {
@@ -126,4 +130,77 @@ func TestSessionStylesNoticeAPoolerThatIsAddedLater(t *testing.T) {
 			require.NoError(t, err)
 		}
 	})
+}
+
+// rigged is a PgBouncer in transaction mode that passes for one in session mode: the second
+// connection of each test goes around it. It lends the process that was used last, so a client stays
+// with its process until somebody else keeps that one busy.
+func rigged(t *testing.T, db *testserver.Postgres, bouncer *testserver.Bouncer) *pgxpool.Pool {
+	direct := connect(t, db.URL()).Config().ConnConfig
+	return connect(t, bouncer.URL(), noCancel, execMode(pgx.QueryExecModeExec), func(c *pgxpool.Config) {
+		c.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
+			dial := c.DialFunc
+			c.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if c.RuntimeParams["application_name"] == "fencelock" {
+					addr = net.JoinHostPort(direct.Host, fmt.Sprint(direct.Port))
+				}
+				return dial(ctx, network, addr)
+			}
+			return nil
+		}
+	})
+}
+
+// Advisory locks are reentrant, so two clients must not get into one server process.
+func TestAnUndetectedPoolerGivesNoSecondHolder(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	bouncer := testserver.PgBouncer(t, db, "default_pool_size=1")
+	earlier := locker(t, "advisory", rigged(t, db, bouncer))
+	cycle(t, earlier, "a") // keeps its session
+	first := locker(t, "advisory", rigged(t, db, bouncer))
+	lock := acquire(t, first, "a")
+	for _, l := range []*pg.Locker{earlier, locker(t, "advisory", rigged(t, db, bouncer))} {
+		_, err := l.TryAcquire(long(t), "a")
+		require.ErrorContains(t, err, "use NewLease or TxLock")
+	}
+	release(t, lock)
+	require.NoError(t, first.Close(long(t)))
+	var timeout string
+	require.NoError(t, connect(t, bouncer.URL()).QueryRow(long(t), "SHOW idle_session_timeout").Scan(&timeout))
+	require.Equal(t, "0", timeout, "other clients get our settings")
+
+	_, err := earlier.TryAcquire(long(t), "a")
+	require.ErrorContains(t, err, "use NewLease or TxLock", "the refusal is remembered, although the pooler would pass again")
+}
+
+func TestAHolderNoticesAnotherServerProcess(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	bouncer := testserver.PgBouncer(t, db)
+	lock := acquire(t, locker(t, "advisory", rigged(t, db, bouncer), fencelock.TTL(6*time.Second)), "a")
+	other := begin(t, connect(t, bouncer.URL())) // takes the process that has the lock
+	why := testlock.Lost(t, lock, 20*time.Second)
+	require.ErrorContains(t, why, "use NewLease or TxLock")
+	require.NoError(t, other.Rollback(long(t)))
+}
+
+// With three processes in turn, the test for the pool mode can pass again and again.
+func TestRoundRobinOpensFewConnections(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	bouncer := testserver.PgBouncer(t, db, "server_round_robin=1")
+	pool := connect(t, bouncer.URL())
+	for _, tx := range []pgx.Tx{begin(t, pool), begin(t, pool), begin(t, pool)} {
+		require.NoError(t, tx.Commit(long(t)))
+	}
+	var opened atomic.Int32
+	l := locker(t, "advisory", connect(t, bouncer.URL(), func(c *pgxpool.Config) {
+		wrapConns(c, func(conn net.Conn) net.Conn { opened.Add(1); return conn })
+	}))
+	ctx, cancel := context.WithTimeout(long(t), 10*time.Second)
+	defer cancel()
+	_, err := l.TryAcquire(ctx, "a")
+	require.ErrorContains(t, err, "use NewLease or TxLock")
+	require.LessOrEqual(t, opened.Load(), int32(6))
 }

@@ -2,6 +2,7 @@ package pg
 
 import (
 	"context"
+	"math"
 	"testing"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 // prepared returns a database with the tables.
 func prepared(t *testing.T) (*database, *testserver.Postgres) {
 	t.Helper()
-	s := testserver.SharedPostgres(t).NewDatabase(t)
+	s := testserver.EmptyPostgres(t)
 	pool, err := pgxpool.New(t.Context(), s.URL())
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
@@ -215,5 +216,22 @@ func TestWatchedSessionServesAtOnce(t *testing.T) {
 	case <-s.Life().Done():
 	case <-time.After(10 * time.Second):
 		t.Fatal("not noticed")
+	}
+}
+
+// A server without tcp_user_timeout ends a session when its keepalive probes have no reply.
+func TestKeepalivesOutlastTheTTL(t *testing.T) {
+	t.Parallel()
+	d, _ := prepared(t)
+	for _, ttl := range []time.Duration{5500 * time.Millisecond, 30 * time.Second, time.Hour, math.MaxInt32 * time.Millisecond} {
+		c, err := d.connect(t.Context(), "test", ttl)
+		require.NoError(t, err)
+		var seconds int64
+		require.NoError(t, c.do(t.Context(), func(ctx context.Context) error {
+			return c.c.QueryRow(ctx, `SELECT current_setting('tcp_keepalives_idle')::bigint
+				+ current_setting('tcp_keepalives_count')::bigint * current_setting('tcp_keepalives_interval')::bigint`).Scan(&seconds)
+		}))
+		require.NoError(t, c.Close(t.Context()))
+		require.GreaterOrEqual(t, time.Duration(seconds)*time.Second, ttl)
 	}
 }

@@ -1,7 +1,10 @@
 package pg_test
 
 import (
+	"bytes"
 	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
 )
@@ -121,4 +125,53 @@ func TestPruneLeavesSharedLocksAlone(t *testing.T) {
 	n, err = pg.Prune(long(t), pool)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, n)
+}
+
+// A writer leaves PostgreSQL's queue between two of its statements. Here it is stopped at that moment.
+// No reader may use the gap, not even one that waits behind another reader who gives up.
+func TestReadersDoNotStarveAWriter(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	const slice = 50 * time.Millisecond
+	var w wire
+	var waits atomic.Int32
+	between, resume := make(chan struct{}), make(chan struct{})
+	w.reset(func(_ int, request []byte) fault {
+		if bytes.Contains(request, []byte("DO $$")) && waits.Add(1) == 2 {
+			close(between)
+			<-resume
+		}
+		return noFault
+	})
+	readers := pg.WithSlice(locker(t, "advisory", connect(t, db.URL())), slice)
+	writer := pg.WithSlice(locker(t, "advisory", connect(t, db.URL(), w.tap)), slice)
+	goOn := sync.OnceFunc(func() { close(resume) })
+	defer goOn()
+	present := share(t, readers, "a")
+	written := want(t, writer, "a")
+	<-between
+
+	_, err := readers.TryAcquire(long(t), "a", fencelock.Shared())
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	impatient := want(t, readers, "a", fencelock.Shared(), fencelock.Wait(time.Second))
+	patient := want(t, readers, "a", fencelock.Shared())
+	require.Error(t, (<-impatient).Err)
+	time.Sleep(5 * slice)
+	require.Empty(t, patient)
+
+	goOn()
+	release(t, present)
+	lock := testlock.Receive(t, written)
+	later := want(t, pg.WithSlice(locker(t, "advisory", connect(t, db.URL())), slice), "a")
+	release(t, lock)
+	for range 2 { // nor does a later writer keep the reader out for good
+		select {
+		case r := <-patient:
+			require.NoError(t, r.Err)
+			release(t, r.Lock)
+		case r := <-later:
+			require.NoError(t, r.Err)
+			release(t, r.Lock)
+		}
+	}
 }

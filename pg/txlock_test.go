@@ -220,3 +220,52 @@ func TestTxLockRefusesWhatItCannotDo(t *testing.T) {
 	_, err = pg.TxLock(long(t), tx, "n")
 	require.NoError(t, err, "nothing was sent")
 }
+
+// Under the stricter levels, the snapshot is older than the lock. A transaction that could miss the
+// work of another TxLock fails, so that its caller runs it again.
+func TestTxLockUnderStrictIsolation(t *testing.T) {
+	t.Parallel()
+	server := database(t)
+	pool := connect(t, server.URL())
+	for _, level := range []pgx.TxIsoLevel{pgx.RepeatableRead, pgx.Serializable} {
+		name, strict := string(level), pgx.TxOptions{IsoLevel: level}
+		for range 2 { // a new name, and a known one
+			first, waited, late := begin(t, pool, strict), begin(t, pool, strict), begin(t, pool, strict)
+			_, err := late.Exec(long(t), "SELECT 1") // takes its snapshot
+			require.NoError(t, err)
+			token, err := pg.TxLock(long(t), first, name)
+			require.NoError(t, err)
+			require.Positive(t, token)
+			done := make(chan error, 1)
+			go func() {
+				_, failure := pg.TxLock(long(t), waited, name)
+				done <- failure
+			}()
+			locked(t, server, "1")
+			require.NoError(t, first.Commit(long(t)))
+			require.True(t, isSerializationFailure(<-done))
+			require.NoError(t, waited.Rollback(long(t)))
+			_, err = pg.TxLock(long(t), late, name, fencelock.Wait(0))
+			require.True(t, isSerializationFailure(err), err)
+			require.NoError(t, late.Rollback(long(t)))
+		}
+		cycle(t, locker(t, "advisory", pool), name)
+		tx := begin(t, pool, strict)
+		_, err := pg.TxLock(long(t), tx, name)
+		require.ErrorContains(t, err, "READ COMMITTED", "a session lock has used the name, even though TxLock did not wait")
+		require.NoError(t, tx.Rollback(long(t)))
+	}
+}
+
+// Unlike in MySQL, DDL is part of the transaction.
+func TestTxLockSurvivesDDL(t *testing.T) {
+	t.Parallel()
+	pool := connect(t, database(t).URL())
+	tx := begin(t, pool)
+	_, err := pg.TxLock(long(t), tx, "n")
+	require.NoError(t, err)
+	_, err = tx.Exec(long(t), "CREATE TABLE data (i int); TRUNCATE data")
+	require.NoError(t, err)
+	_, err = pg.TxLock(long(t), begin(t, pool), "n", fencelock.Wait(0))
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+}

@@ -10,6 +10,7 @@ import (
 )
 
 func TestPgBouncerPoolsByTransaction(t *testing.T) {
+	t.Parallel()
 	db := SharedPostgres(t).NewDatabase(t)
 	b := PgBouncer(t, db, "default_pool_size=2")
 	name := db.Strings("SELECT current_database()")[0]
@@ -24,6 +25,7 @@ func TestPgBouncerPoolsByTransaction(t *testing.T) {
 }
 
 func TestPgBouncerCanPoolBySession(t *testing.T) {
+	t.Parallel()
 	db := SharedPostgres(t).NewDatabase(t)
 	b := PgBouncer(t, db, "pool_mode=session")
 	one, other := connectPostgres(t, b.URL()), connectPostgres(t, b.URL())
@@ -33,6 +35,7 @@ func TestPgBouncerCanPoolBySession(t *testing.T) {
 }
 
 func TestPgBouncerCanBeKilledAndPaused(t *testing.T) {
+	t.Parallel()
 	b := PgBouncer(t, SharedPostgres(t))
 	c := connectPostgres(t, b.URL())
 	b.Kill()

@@ -85,8 +85,7 @@ func SharedPostgres(tb testing.TB) *Postgres {
 // NewDatabase returns the same server with a new empty database. That of a shared server is dropped when the test ends.
 func (s *Postgres) NewDatabase(tb testing.TB) *Postgres {
 	tb.Helper()
-	name := fmt.Sprintf("fencelock_%x", rand.Uint64())
-	s.Exec("CREATE DATABASE " + name + " OWNER " + s.client.User.Username())
+	name := s.createDatabase()
 	if s.foreign != "" {
 		tb.Cleanup(func() {
 			if _, err := s.Try("DROP DATABASE " + name + " WITH (FORCE)"); err != nil {
@@ -94,6 +93,17 @@ func (s *Postgres) NewDatabase(tb testing.TB) *Postgres {
 			}
 		})
 	}
+	return s.database(name)
+}
+
+func (s *Postgres) createDatabase() (name string) {
+	s.tb.Helper()
+	name = fmt.Sprintf("fencelock_%x", rand.Uint64())
+	s.Exec("CREATE DATABASE " + name + " OWNER " + s.client.User.Username())
+	return name
+}
+
+func (s *Postgres) database(name string) *Postgres {
 	return &Postgres{s.Process, withPath(s.client, name), withPath(s.admin, name), s.clock}
 }
 

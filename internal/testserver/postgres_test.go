@@ -34,6 +34,22 @@ func TestSharedPostgresIsOneServerWithManyDatabases(t *testing.T) {
 	require.Contains(t, rec.fatal, "use StartPostgres")
 }
 
+func TestEmptyPostgresKeepsNothingOfAnEarlierTest(t *testing.T) {
+	outer := t
+	for range 2 {
+		t.Run("one test", func(t *testing.T) {
+			db := EmptyPostgres(t)
+			c := connectPostgres(outer, db.URL()) // stays connected for longer than the test
+			var alone bool
+			require.NoError(t, c.QueryRow(t.Context(), "SELECT pg_try_advisory_lock(1) AND current_setting('work_mem') <> '77kB'").Scan(&alone))
+			require.True(t, alone)
+			_, err := c.Exec(t.Context(), `CREATE SCHEMA s; CREATE TABLE t (i int);
+				DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET work_mem = 77', current_database()); END $$`)
+			require.NoError(t, err)
+		})
+	}
+}
+
 func TestSharedPostgresFromTheEnvironment(t *testing.T) {
 	own := StartPostgres(t)
 	t.Setenv(PostgresEnv, own.admin.String())
@@ -46,6 +62,7 @@ func TestSharedPostgresFromTheEnvironment(t *testing.T) {
 }
 
 func TestPostgresClientsAreOrdinaryUsers(t *testing.T) {
+	t.Parallel()
 	db := SharedPostgres(t).NewDatabase(t)
 	c := connectPostgres(t, db.URL())
 	var super bool
@@ -66,6 +83,7 @@ func TestPostgresHelpersReadAndWriteText(t *testing.T) {
 }
 
 func TestPostgresSettingsWin(t *testing.T) {
+	t.Parallel()
 	s := StartPostgres(t, "max_connections=20", "fsync=on")
 	require.Equal(t, []string{"20"}, s.Strings("SHOW max_connections"))
 	require.Equal(t, []string{"on"}, s.Strings("SHOW fsync"))
@@ -73,6 +91,7 @@ func TestPostgresSettingsWin(t *testing.T) {
 }
 
 func TestPausedPostgresAnswersNobodyUntilResume(t *testing.T) {
+	t.Parallel()
 	s := StartPostgres(t)
 	c := connectPostgres(t, s.URL()) // has a process of its own
 	s.Pause()
@@ -91,6 +110,7 @@ func TestPausedPostgresAnswersNobodyUntilResume(t *testing.T) {
 }
 
 func TestKilledPostgresKeepsWhatWasCommitted(t *testing.T) {
+	t.Parallel()
 	for _, paused := range []bool{false, true} {
 		t.Run(fmt.Sprint("paused ", paused), func(t *testing.T) {
 			s := StartPostgres(t, "fsync=on")

@@ -7,6 +7,7 @@ import (
 )
 
 func TestStandbyFollowsUntilItIsCutOffAndPromoted(t *testing.T) {
+	t.Parallel()
 	p := PostgresPair(t)
 	p.Primary.Exec("CREATE TABLE t (i int); INSERT INTO t VALUES (1)")
 	p.WaitSynced()
@@ -27,6 +28,7 @@ func TestStandbyFollowsUntilItIsCutOffAndPromoted(t *testing.T) {
 }
 
 func TestStandbyFollowsAgainAfterHeal(t *testing.T) {
+	t.Parallel()
 	p := PostgresPair(t)
 	p.Link.Cut()
 	p.Primary.Exec("CREATE TABLE t (i int)")
