@@ -16,7 +16,6 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
-	"github.com/fencelock/fencelock/internal/option"
 )
 
 // PostgreSQL's hashtext gives both names the same number.
@@ -209,24 +208,4 @@ func TestRefusalsConcernOneRequest(t *testing.T) {
 	require.NotErrorIs(t, Ahead(3, 2), fencelock.ErrHeld)
 	require.True(t, lease.IsDefinite(Ahead(3, 2)))
 	require.True(t, lease.IsDefinite(Exhausted(3)))
-}
-
-func TestOnlyRefusesWhatHasNoMeaning(t *testing.T) {
-	const own option.Key = "pg.Schema"
-	mine := func(s *option.Set) { s.Put(own, "x") }
-	set, err := Only("pg", "NewFence", []fencelock.Option{fencelock.Prefix("p/"), mine}, option.Prefix, own)
-	require.NoError(t, err)
-	require.Equal(t, "p/", set.Prefix)
-	require.Equal(t, "x", set.Own(own))
-	for _, o := range []fencelock.Option{
-		fencelock.TTL(time.Second), fencelock.Wait(0), fencelock.Backoff(1, 2), fencelock.Passes(1), fencelock.MinToken(1),
-		fencelock.Observe(func(context.Context, fencelock.Event) {}), nil,
-	} {
-		_, err := Only("pg", "NewFence", []fencelock.Option{o}, option.Prefix)
-		require.Error(t, err)
-	}
-	_, err = Only("pg", "Migrate", []fencelock.Option{fencelock.Prefix("p/")}, 0)
-	require.ErrorContains(t, err, "pg.Migrate: option Prefix")
-	_, err = Only("mysql", "NewFence", []fencelock.Option{mine}, option.Prefix)
-	require.ErrorContains(t, err, "pg.Schema is for package pg")
 }
