@@ -47,9 +47,11 @@
 // machine was suspended, [Lock.Err] and [Lock.Valid] notice it at once. [Lock.Lost] and the ctx of
 // WithLock report a loss at the next renewal.
 //
-// Nothing stays behind for longer than the TTL. If Acquire fails, times out or is cancelled, it leaves no key, row, node,
-// lease, waiter, goroutine or pooled connection. If the server cannot be reached, fencelock keeps
-// trying to clean up until the TTL has passed.
+// Nothing that blocks a lock stays behind for longer than the TTL. If Acquire fails, times out or is
+// cancelled, it leaves no lock, waiter, goroutine or pooled connection. If the server cannot be
+// reached, fencelock keeps trying to clean up until the TTL has passed. Two kinds of record stay for
+// longer: the token counter of a name, and on some backends a tombstone that refuses late requests of
+// the attempt. Redis keeps these for 7 days and for 5 minutes.
 //
 // Acquire obeys its ctx. It returns within 100 ms after the ctx has ended, even if the server
 // hangs. Clean-up then continues in the background for a limited time. The ctx limits only the
