@@ -22,10 +22,10 @@ import (
 // trial is one run of an operation whose statements may fail.
 type trial struct {
 	*testing.T
-	ctx    context.Context
-	name   string        // has no row yet
-	faulty *pgxpool.Pool // for the operation
-	sound  *pgxpool.Pool // for its preparation and for the checks
+	ctx    context.Context //nolint:containedctx // a trial is the arguments of one call
+	name   string          // has no row yet
+	faulty *pgxpool.Pool   // for the operation
+	sound  *pgxpool.Pool   // for its preparation and for the checks
 	others map[string]*pg.Locker
 }
 
@@ -145,7 +145,7 @@ func operations() map[string]func(trial) error {
 		}
 		all[style+"/Status and Break"] = func(r trial) error {
 			lock, own := acquire(r, r.others[style], r.name), r.own(style)
-			defer lock.Release(r.ctx) //nolint:errcheck // it may be broken
+			defer lock.Release(r.ctx) // it may be broken
 			s, err := own.Status(r.ctx, r.name)
 			if err == nil {
 				require.True(r, s.Held)

@@ -166,8 +166,7 @@ func TestSharedLocksWaitForTheWriterBeforeThem(t *testing.T) {
 	require.NoError(t, err)
 	number := advisoryLock.number(r.Key)
 	require.NoError(t, writer.do(t.Context(), func(ctx context.Context) error {
-		_, err := writer.queueUp(ctx, d.t, number, false) // and no statement waits
-		return err
+		return second(writer.queueUp(ctx, d.t, number, false)) // and no statement waits
 	}))
 	var p *place
 	wait := func() (locks []string) {

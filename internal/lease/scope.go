@@ -19,7 +19,7 @@ type Scoper interface {
 // scopes belongs to a Locker whose driver has scopes.
 type scopes struct {
 	driver Scoper
-	open   context.Context // ends when the Locker is closed
+	open   context.Context //nolint:containedctx // it ends when the Locker is closed
 	close  context.CancelFunc
 }
 
@@ -44,7 +44,7 @@ func (s *scopes) find(ctx context.Context, name string, w *waiter) (err error) {
 	defer cancel()
 	defer context.AfterFunc(s.open, cancel)()
 	if w.scope, err = s.driver.Scope(request); err == nil || over() {
-		return nil //nolint:nilerr // see above
+		return nil
 	}
 	return wrap("acquire", name, unmark(err))
 }

@@ -60,7 +60,7 @@ type Driver struct {
 	uses map[string]*use // by attempt
 }
 
-// ErrBusy, in an error of the function that opens a session, means that Acquire should go on waiting.
+// ErrBusy is for the function that opens a session. If its error matches, Acquire goes on waiting.
 var ErrBusy = errors.New("no session is available at the moment")
 
 // New returns a driver whose sessions are opened by open. The server ends them when they have been silent for ttl. A
