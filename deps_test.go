@@ -32,11 +32,12 @@ var goRedis = client{
 // backends lists the client that each backend imports, if any. A program that imports one backend
 // must not depend on the client of another.
 var backends = map[string]client{
-	"mem":     {},
-	"cas":     {},
-	"redis":   goRedis,
-	"redlock": goRedis,
-	"mysql":   {}, // it uses database/sql, and the caller imports the driver
+	"mem":      {},
+	"cas":      {},
+	"redis":    goRedis,
+	"redlock":  goRedis,
+	"pg/pgsql": {}, // it uses database/sql, and the caller imports the driver
+	"mysql":    {}, // it uses database/sql, and the caller imports the driver
 	"pg": {
 		module: "github.com/jackc/pgx/v5",
 		brings: []string{

@@ -43,6 +43,8 @@ type Fence struct {
 	Tables *Tables
 	Prefix string
 	Strict bool
+
+	ExtraWait time.Duration // added to AdmitWait
 }
 
 // AdmitWait is how long Admit waits for another transaction. The transaction of an earlier holder
@@ -64,11 +66,11 @@ func (f Fence) Admit(ctx context.Context, name string, t fencelock.Token) error 
 	key := f.Prefix + name
 	var top *bool
 	err := QueryRow(ctx, f.Tx, f.Tables.SQL(admit),
-		[]any{Key(key), sqlkit.Label(key), int64(t), f.Strict, AdmitWait.Milliseconds()}, &top, new(string))
+		[]any{Key(key), sqlkit.Label(key), int64(t), f.Strict, (AdmitWait + f.ExtraWait).Milliseconds()}, &top, new(string))
 	switch {
 	case Code(err) == LockNotAvailable:
 		err = fmt.Errorf("another transaction has admitted a token and has not ended yet; its process may be paused or hang; "+
-			"to let the server end such transactions, set idle_in_transaction_session_timeout in the connection URL: %w", err)
+			"to let the server end such transactions, run them with WithFence, or set idle_in_transaction_session_timeout: %w", err)
 	case err != nil:
 		err = Explain(err)
 	case top == nil:

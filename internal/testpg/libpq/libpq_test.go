@@ -1,0 +1,18 @@
+// Package libpq tests package pgsql with lib/pq. It is a module of its own, so that users of fencelock
+// do not depend on that driver.
+package libpq
+
+import (
+	"testing"
+
+	_ "github.com/lib/pq"
+
+	"github.com/fencelock/fencelock/internal/testpg"
+	"github.com/fencelock/fencelock/locktest"
+)
+
+var driver = testpg.Driver{Name: "postgres", Pooler: "&binary_parameters=yes", ShortScope: locktest.ScopeCore}
+
+func TestMain(m *testing.M) { driver.Main(m) }
+
+func TestLibPQ(t *testing.T) { driver.Run(t) }

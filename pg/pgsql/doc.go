@@ -1,0 +1,28 @@
+// Package pgsql provides fencelock locks and fences in PostgreSQL 14 or later through database/sql.
+// It shares the pool that you already have, also that of GORM, sqlx, ent or bun. It imports no driver,
+// and is tested with pgx's stdlib and with lib/pq.
+//
+//	err = pgsql.Migrate(ctx, db) // creates the tables
+//	...
+//	locker, err := pgsql.NewLease(db)
+//	...
+//	err = fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) error {
+//		return pgsql.WithFence(ctx, db, id, token, func(tx *sql.Tx) error { ... })
+//	})
+//
+// The tables and statements are those of package pg. So the leases of the two packages exclude each
+// other, as do their TxLocks, and they share fences and tokens. Only package pg has session locks, and
+// only its waiters are notified; here they poll.
+//
+// # The pool
+//
+// Renewals go through your pool. If you limit it with SetMaxOpenConns, allow one or two connections
+// more than your work uses at the same time. Otherwise a renewal may wait until the lock has expired.
+//
+// Behind PgBouncer in transaction mode, the driver must send each statement in one piece. Put
+// default_query_exec_mode=exec in the URL for pgx, and binary_parameters=yes for lib/pq.
+//
+// lib/pq does not give up a statement when its ctx ends; it asks the server to cancel it. If the
+// network hangs, a Locker still obeys its ctx, but that connection stays in use until TCP gives up.
+// Calls in a transaction, such as [WithFence], wait as long as the driver does.
+package pgsql

@@ -1,0 +1,95 @@
+package pgsql
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// ErrCommitUnknown means that [WithFence] has sent COMMIT and does not know the outcome, because the
+// connection or ctx has ended. The transaction may have been committed, so read before you repeat it.
+// Packages pg and mysql use the same value.
+var ErrCommitUnknown = sqlkit.ErrCommitUnknown
+
+// WithFence runs fn in a transaction that only the newest holder of a lock can commit. It begins the
+// transaction, admits token for name, calls fn and commits. If fn returns an error or panics, it
+// rolls back. Call it inside fencelock.WithLock, whose lock may be on any backend.
+//
+// If a later holder has been admitted, fn is not called and the error matches fencelock.ErrStale. An
+// error of fn is returned as it is. Nothing has been committed after an error, unless it matches
+// [ErrCommitUnknown]. WithFence never calls fn twice, not even after SQLSTATE 40001.
+//
+// fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
+// error. Savepoints are fine.
+//
+// The next holder has to wait for this transaction. So that a frozen process does not block it for
+// good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].
+//
+// The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
+func WithFence(
+	ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(tx *sql.Tx) error, opts ...fencelock.Option,
+) error {
+	fenced, err := pgstore.NewFencedTx("pgsql.WithFence", name, token, opts, isolationKey)
+	if err != nil {
+		return err
+	}
+	if db == nil || fn == nil {
+		return errors.New("fencelock: pgsql.WithFence: the *sql.DB or the function is nil")
+	}
+	level, _ := fenced.Options.Own(isolationKey).(sql.IsolationLevel)
+	c, tx, err := begin(ctx, db, level)
+	if err != nil {
+		return fenced.Failed(ctx, "begin", err)
+	}
+	defer c.Close()
+	err = fenced.Run(ctx, transaction{tx}, func() error { return fn(tx) })
+	if pgstore.IsReadOnly(err) { // after a failover, the pool would keep its connections to the former primary
+		discard(c)
+	}
+	return err
+}
+
+// begin is db.BeginTx, but also returns the connection. Every connection of the pool may have been
+// ended by the server, so it tries one more than there are.
+func begin(ctx context.Context, db *sql.DB, level sql.IsolationLevel) (*sql.Conn, *sql.Tx, error) {
+	for stale := db.Stats().OpenConnections; ; stale-- {
+		c, err := db.Conn(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		tx, err := c.BeginTx(ctx, &sql.TxOptions{Isolation: level})
+		if err == nil {
+			return c, tx, nil
+		}
+		discard(c) // with lib/pq, a standby refuses BEGIN
+		if stale == 0 || !errors.Is(err, driver.ErrBadConn) {
+			return nil, nil, err
+		}
+	}
+}
+
+const isolationKey option.Key = "pgsql.Isolation"
+
+// Isolation is the isolation level of [WithFence]. The default is that of the database, usually READ
+// COMMITTED. Under a stricter level, WithFence fails with SQLSTATE 40001 if it had to wait for the
+// commit of the previous holder. Then call it again.
+func Isolation(level sql.IsolationLevel) fencelock.Option {
+	return func(s *option.Set) { s.Put(isolationKey, level) }
+}
+
+// Strict lets each token commit one transaction of [WithFence] only. A second one is refused with
+// fencelock.ErrStale. So a call that is repeated after [ErrCommitUnknown] cannot write twice.
+func Strict() fencelock.Option { return pgstore.Strict() }
+
+// IdleTimeout is how long the transaction of [WithFence] may wait for its next statement before the
+// server ends it. This bounds how long a frozen holder delays the next one. The default is 10 seconds,
+// and the maximum is 24 days. Zero leaves the server's own settings in force. It works like
+// pg.IdleTimeout, whose documentation has the limits.
+func IdleTimeout(d time.Duration) fencelock.Option { return pgstore.IdleTimeout(d) }

@@ -1,0 +1,102 @@
+package pg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// ErrCommitUnknown means that [WithFence] has sent COMMIT and does not know the outcome, because the
+// connection or ctx has ended. The transaction may have been committed, so read before you repeat it.
+// Packages pgsql and mysql use the same value.
+var ErrCommitUnknown = sqlkit.ErrCommitUnknown
+
+// WithFence runs fn in a transaction that only the newest holder of a lock can commit. It begins the
+// transaction, admits token for name, calls fn and commits. If fn returns an error or panics, it
+// rolls back. Call it inside fencelock.WithLock, whose lock may be on any backend.
+//
+// If a later holder has been admitted, fn is not called and the error matches fencelock.ErrStale. An
+// error of fn is returned as it is. Nothing has been committed after an error, unless it matches
+// [ErrCommitUnknown]. WithFence never calls fn twice, not even after SQLSTATE 40001.
+//
+// fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
+// error. Nested transactions are fine.
+//
+// The next holder has to wait for this transaction. So that a frozen process does not block it for
+// good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].
+//
+// The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
+func WithFence(
+	ctx context.Context, pool *pgxpool.Pool, name string, token fencelock.Token, fn func(tx pgx.Tx) error, opts ...fencelock.Option,
+) error {
+	fenced, err := pgstore.NewFencedTx("pg.WithFence", name, token, opts, isolationKey)
+	if err != nil {
+		return err
+	}
+	if pool == nil || fn == nil {
+		return errors.New("fencelock: pg.WithFence: the pool or the function is nil")
+	}
+	level, _ := fenced.Options.Own(isolationKey).(pgx.TxIsoLevel)
+	switch level {
+	case "", pgx.ReadUncommitted, pgx.ReadCommitted, pgx.RepeatableRead, pgx.Serializable:
+	default:
+		return fmt.Errorf("fencelock: pg.WithFence: option Isolation(%q) is no isolation level; use a constant such as pgx.Serializable", level)
+	}
+	c, err := pool.Acquire(ctx)
+	if err != nil {
+		return fenced.Failed(ctx, "begin", err)
+	}
+	defer c.Release()
+	tx, err := c.BeginTx(ctx, pgx.TxOptions{IsoLevel: level})
+	if err != nil {
+		return fenced.Failed(ctx, "begin", err)
+	}
+	err = fenced.Run(ctx, ownTx{unprepared{tx}, tx}, func() error { return fn(tx) })
+	if pgstore.IsReadOnly(err) { // after a failover, the pool would keep its connections to the former primary
+		_ = c.Conn().Close(ctx)
+	}
+	return err
+}
+
+// ownTx implements pgstore.Tx.
+type ownTx struct {
+	pgstore.Querier
+	tx pgx.Tx
+}
+
+func (t ownTx) Commit(ctx context.Context) error   { return t.tx.Commit(ctx) }
+func (t ownTx) Rollback(ctx context.Context) error { return t.tx.Rollback(ctx) }
+
+const isolationKey option.Key = "pg.Isolation"
+
+// Isolation is the isolation level of [WithFence]. The default is that of the database, usually READ
+// COMMITTED. Under a stricter level, WithFence fails with SQLSTATE 40001 if it had to wait for the
+// commit of the previous holder. Then call it again.
+func Isolation(level pgx.TxIsoLevel) fencelock.Option {
+	return func(s *option.Set) { s.Put(isolationKey, level) }
+}
+
+// Strict lets each token commit one transaction of [WithFence] only. A second one is refused with
+// fencelock.ErrStale. So a call that is repeated after [ErrCommitUnknown] cannot write twice.
+func Strict() fencelock.Option { return pgstore.Strict() }
+
+// IdleTimeout is how long the transaction of [WithFence] may wait for its next statement before the
+// server ends it. This bounds how long a frozen holder delays the next one. The default is 10 seconds,
+// and the maximum is 24 days. Zero leaves the server's own settings in force.
+//
+// It applies to this transaction only, so it also works behind PgBouncer. Over TCP to a server on
+// Linux, it also ends a transaction whose client has stopped reading a result. It does not end a
+// statement that is running, or a COPY FROM that waits for data; statement_timeout does.
+//
+// WithFence waits this long for the transaction of the previous holder, and 10 seconds more. So give
+// all writers of a name the same value.
+func IdleTimeout(d time.Duration) fencelock.Option { return pgstore.IdleTimeout(d) }
