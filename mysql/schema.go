@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"context"
 	"database/sql"
 	_ "embed"
 	"errors"
@@ -59,9 +58,9 @@ func tablesOf(set option.Set) (tables, error) {
 
 func quoteName(s string) string { return "`" + strings.ReplaceAll(s, "`", "``") + "`" }
 
-// ddl is schema.sql with the names of the tables.
-func (t tables) ddl() string {
-	return strings.NewReplacer("`fencelock_locks`", t.locks, "`fencelock_rows`", t.rows, "`fencelock_fences`", t.fences).Replace(schema)
+// rename puts the names of the tables into schema.sql, or into a step of Migrate.
+func (t tables) rename(text string) string {
+	return strings.NewReplacer("`fencelock_locks`", t.locks, "`fencelock_rows`", t.rows, "`fencelock_fences`", t.fences).Replace(text)
 }
 
 // DDL returns the statements that create the tables if they are missing. For the default names, that is mysql/schema.sql. Of
@@ -71,45 +70,12 @@ func DDL(opts ...fencelock.Option) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return t.ddl(), nil
-}
-
-// Migrate creates the tables if they are missing. It may run at every start, and in many processes at the same time. If the
-// tables exist, it needs no right to create any. If you run your own migrations, use mysql/schema.sql or DDL instead. Of
-// the options, only TablePrefix is allowed here.
-func Migrate(ctx context.Context, db *sql.DB, opts ...fencelock.Option) error {
-	t, _, err := only("Migrate", opts, option.ForTables)
-	if err != nil {
-		return err
-	}
-	if err = checkPool(db); err == nil {
-		err = t.create(ctx, newPool(db))
-	}
-	if err != nil {
-		return fmt.Errorf("fencelock: mysql.Migrate: %w", err)
-	}
-	return nil
-}
-
-func (t tables) create(ctx context.Context, p *pool) error {
-	_, err := p.keys(ctx, "SELECT 1 FROM "+t.locks+", "+t.rows+", "+t.fences+" LIMIT 0")
-	if number(err) != errNoTable {
-		return err
-	}
-	for text := range strings.SplitSeq(t.ddl(), ";\n") {
-		if strings.TrimSpace(text) == "" {
-			continue
-		}
-		if _, err := p.exec(ctx, text); err != nil {
-			return err
-		}
-	}
-	return nil
+	return t.rename(schema), nil
 }
 
 // only reads the options of a function that returns no Locker.
-func only(what string, opts []fencelock.Option, use option.Use) (tables, option.Set, error) {
-	set, err := lease.Options("mysql."+what, use, opts, prefixKey)
+func only(what string, opts []fencelock.Option, use option.Use, own ...option.Key) (tables, option.Set, error) {
+	set, err := lease.Options("mysql."+what, use, opts, append(own, prefixKey)...)
 	if err != nil {
 		return tables{}, set, err
 	}
