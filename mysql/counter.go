@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -34,7 +33,6 @@ var errNoTokens = errors.New("the server did not return the new tokens in LAST_I
 
 // issueTokens issues up to n tokens of a name, in one statement.
 func (t tables) issueTokens(ctx context.Context, r runner, v values) (lease.Grant, error) {
-	sent := time.Now()
 	res, err := r.exec(ctx, t.text(issueSQL, v))
 	if err != nil {
 		return lease.Grant{}, err
@@ -43,7 +41,7 @@ func (t tables) issueTokens(ctx context.Context, r runner, v values) (lease.Gran
 		return lease.Grant{}, t.whyNoTokens(ctx, r, v)
 	}
 	first, last, err := blockOf(res.value)
-	return lease.Grant{First: first, Last: last, Since: sent}, err
+	return lease.Grant{First: first, Last: last, Since: res.sent}, err
 }
 
 // whyNoTokens returns the error for an issueSQL that has returned no tokens. It is never nil.

@@ -170,6 +170,7 @@ func briefly(t testing.TB) context.Context {
 var otherOperations = map[string]func(t *trial){
 	"Next":            func(t *trial) { nextOperation(t, mysql.NewTokens) },
 	"optimistic Next": func(t *trial) { nextOperation(t, mysql.NewOptimisticTokens) },
+	"WithFence":       withFenceOperation,
 	"TxLock": func(t *trial) {
 		tx := begin(t, t.db)
 		var token mysql.TxToken

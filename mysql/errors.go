@@ -27,6 +27,7 @@ const (
 	errNoStmt        = 1243
 	errReadOnly      = 1290
 	errNotPreparable = 1295
+	errNoSavepoint   = 1305
 	errInterrupted   = 1317
 	errManyStmts     = 1461
 	errReprepare     = 1615

@@ -124,6 +124,29 @@ func ExampleNewFence() {
 	}
 }
 
+// The transaction lies inside the lock, and the fence comes first.
+func ExampleWithFence() {
+	ctx, db := context.Background(), pool()
+	locker, err := mysql.NewLease(db)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer locker.Close(ctx)
+
+	err = fencelock.WithLock(ctx, locker, "invoice/7", func(ctx context.Context, token fencelock.Token) error {
+		return mysql.WithFence(ctx, db, "invoice/7", token, func(tx *sql.Tx) error {
+			_, execErr := tx.ExecContext(ctx, "UPDATE invoices SET paid = total WHERE id = 7")
+			return execErr
+		})
+	})
+	switch {
+	case errors.Is(err, fencelock.ErrStale):
+		fmt.Println("a later holder has taken over, and nothing was written")
+	case errors.Is(err, mysql.ErrCommitUnknown):
+		fmt.Println("look at the invoice before you try again")
+	}
+}
+
 func ExampleNewTokens() {
 	tokens, err := mysql.NewTokens(pool())
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 //
 // DDL, such as CREATE TABLE or TRUNCATE, commits the transaction without an error, and so do LOCK
 // TABLES and START TRANSACTION. The fence does not protect what you write afterwards either.
+// [WithFence] notices that, and also sets the timeout that the next paragraph asks for.
 //
 // If a process stops between Admit and COMMIT, it keeps the row locked, and the next holder has to wait in Admit. Let the
 // server end such transactions: set idle_transaction_timeout (MariaDB) or wait_timeout (MySQL) in the DSN, for example

@@ -86,9 +86,8 @@ func (leaseTable) MaxToken() int64 { return maxToken }
 func (leaseTable) IsClosed(err error) bool { return poolClosed(err) }
 
 func (t leaseTable) Take(ctx context.Context, a sqllease.Attempt) (lease.Grant, bool, error) {
-	g := lease.Grant{Since: time.Now(), TTL: a.TTL}
 	res, repeated, err := t.change(ctx, takeSQL, valuesOf(a))
-	g.State = repeated
+	g := lease.Grant{Since: res.sent, TTL: a.TTL, State: repeated}
 	if err != nil || res.value == 0 {
 		return g, false, err
 	}
@@ -185,12 +184,11 @@ func (t leaseTable) unlocked(ctx context.Context, as []sqllease.Attempt) (map[sq
 }
 
 func (t leaseTable) RenewOne(ctx context.Context, a sqllease.Attempt) (sent time.Time, err error) {
-	sent = time.Now()
 	res, _, err := t.change(ctx, renewSQL, valuesOf(a))
 	if err == nil && !res.matched() {
 		err = sqllease.ErrNotRenewed
 	}
-	return sent, err
+	return res.sent, err
 }
 
 func (t leaseTable) Release(ctx context.Context, a sqllease.Attempt) (bool, error) {

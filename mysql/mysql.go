@@ -17,8 +17,8 @@
 //     dead holder ends.
 //   - [NewRow]: like NewAdvisory, but a [TxLock] and the lock exclude each other.
 //
-// [TxLock] locks a name until your own transaction ends. [NewFence] refuses the writes of a former holder, in the
-// transaction that writes.
+// [TxLock] locks a name until your own transaction ends. [WithFence] runs a transaction that refuses the writes
+// of a former holder, and [NewFence] does the same in a transaction of yours.
 //
 // # Tokens
 //

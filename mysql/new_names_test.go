@@ -59,7 +59,7 @@ func byLocker(style constructor) guard {
 }
 
 var guards = map[string]guard{
-	"TxLock": byTxLock, "fence": byFence,
+	"TxLock": byTxLock, "fence": byFence, "WithFence": byWithFence,
 	"lease": byLocker(mysql.NewLease), "advisory": byLocker(mysql.NewAdvisory), "row": byLocker(mysql.NewRow),
 }
 
@@ -232,6 +232,7 @@ func TestANewNameCostsNoMoreRoundTrips(t *testing.T) {
 		{"optimistic tokens", 2, 2, source(mysql.NewOptimisticTokens)},
 		{"TxLock", 4, 4, guarded(byTxLock)},
 		{"fence", 3, 5, guarded(byFence)},
+		{"WithFence", 7, 9, guarded(byWithFence)},
 	} {
 		db, sp := spyOn(t, s.DSN())
 		db.SetConnMaxIdleTime(0)

@@ -119,6 +119,7 @@ func TestConnectionsToAFormerPrimaryAreNotUsedAgain(t *testing.T) {
 		}
 		_, err := newTokens(t, failedOver(t, dsn)).Next(long(t), "n")
 		require.NoError(t, err)
+		require.NoError(t, mysql.WithFence(long(t), failedOver(t, dsn), "n", 1, nothing))
 	}
 }
 
@@ -189,6 +190,30 @@ func TestSessionLocksOfOtherDatabasesAreNotCalledFree(t *testing.T) {
 	}
 }
 
+// With semi-synchronous replication, others can see a commit that still waits for a replica. If the
+// attempt loses its connection then, it must not believe the row.
+func TestAGrantThatNoReplicaHasConfirmedDoesNotCount(t *testing.T) {
+	t.Parallel()
+	if !testserver.SharedMySQL(t).IsMariaDB() {
+		t.Skip("MySQL shows a commit only after a replica has confirmed it, unless it is told otherwise")
+	}
+	s := testserver.StartMySQL(t, "--log-bin=binlog", "--server-id=1", "--binlog-format=ROW", "--rpl-semi-sync-master-timeout=600000",
+		"--rpl-semi-sync-master-wait-point=AFTER_COMMIT")
+	migrate(t, s)
+	p := testserver.NewProxy(t, s.Addr())
+	l := open(t, mysql.NewLease, dial(t, s.Via(p.Addr())))
+	s.Exec("SET GLOBAL rpl_semi_sync_master_enabled = ON")
+	defer s.Exec("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
+	got := waitFor(long(t), l, "n")
+	waiting := func() int { return s.Count("Rpl_semi_sync_master_wait_sessions") }
+	eventually(t, func() bool { return waiting() == 1 }, "the grant waits for a replica")
+	p.Retarget(s.Addr()) // closes the connections
+	eventually(t, func() bool { return waiting() > 1 || len(got) > 0 }, "the attempt goes on")
+	if len(got) > 0 {
+		require.Error(t, (<-got).err)
+	}
+}
+
 func TestLongDurationsWork(t *testing.T) {
 	t.Parallel()
 	db := dial(t, database(t).DSN(), params("sql_mode='STRICT_ALL_TABLES'")) // refuses a timeout that is out of range
@@ -219,13 +244,13 @@ func TestLongDurationsWork(t *testing.T) {
 func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 	t.Parallel()
 	s := database(t)
-	ttl := 3 * time.Second
+	ttl := 5 * time.Second
 	if !testing.Short() {
 		ttl = 20 * time.Second // a reply then outlasts every fixed timeout of a second or two
 	}
 	var cases []subtest
 	for style, create := range styles {
-		for _, dsn := range []string{"autocommit=1"} {
+		for _, dsn := range []string{"autocommit=1", "autocommit=0"} {
 			cases = append(cases, subtest{style + " " + dsn, func(t *testing.T) {
 				p := testserver.NewProxy(t, s.Addr())
 				testserver.Link{Proxy: p}.Delay(ttl / 10)

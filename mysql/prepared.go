@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"sync"
+	"time"
 )
 
 // stmts keeps prepared statements. database/sql prepares each of them on a connection when it first runs there. This is worth
@@ -38,8 +39,9 @@ func (d *leases) runPrepared(ctx context.Context, s statement, v values) (result
 	if stmt == nil {
 		return result{}, errNotPrepared
 	}
+	sent := time.Now()
 	res, err := stmt.ExecContext(ctx, args...)
-	return resultOf(ctx, res, err)
+	return resultOf(ctx, sent, res, err)
 }
 
 // take returns a statement that stays open until give. It returns nil if the statement cannot be prepared, or if another

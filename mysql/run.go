@@ -25,6 +25,10 @@ type result struct {
 
 	// rows is the number of rows that it has changed or, with clientFoundRows, found.
 	rows int64
+
+	// sent is no later than the moment at which the statement was sent. A TTL counts from then, and not
+	// from the round trips that prepared it.
+	sent time.Time
 }
 
 // matched reports whether an UPDATE has found its row. It must either change the row, or call
@@ -39,11 +43,12 @@ type querier interface {
 }
 
 func exec(ctx context.Context, q querier, text string) (result, error) {
+	sent := time.Now()
 	res, err := q.ExecContext(ctx, text)
-	return resultOf(ctx, res, err)
+	return resultOf(ctx, sent, res, err)
 }
 
-func resultOf(ctx context.Context, res sql.Result, err error) (result, error) {
+func resultOf(ctx context.Context, sent time.Time, res sql.Result, err error) (result, error) {
 	if err != nil {
 		return result{}, failure(ctx, err)
 	}
@@ -52,7 +57,7 @@ func resultOf(ctx context.Context, res sql.Result, err error) (result, error) {
 		return result{}, err
 	}
 	rows, err := res.RowsAffected()
-	return result{uint64(id), rows}, err
+	return result{uint64(id), rows, sent}, err
 }
 
 func row(ctx context.Context, q querier, text string, dest ...any) error {

@@ -58,7 +58,7 @@ func SharedMySQL(tb testing.TB) *MySQL {
 		return s
 	}
 	program := mysqlProgram(tb, mysqlAdvice+" or set "+MySQLEnv)
-	s := share(tb, func(dir string) (*MySQL, error) { return newMySQL(program, dir, nil) })
+	s := share(tb, func(dir string) (*MySQL, error) { return newMySQL(program, dir, mysqlShared) })
 	return &MySQL{s.lend(tb, "StartMySQL"), s.client, s.admin}
 }
 
@@ -106,6 +106,11 @@ const mysqldInit = `CREATE USER root@'127.0.0.1';
 GRANT ALL ON *.* TO root@'127.0.0.1' WITH GRANT OPTION;
 `
 
+// mysqlShared spares the shared server, which nobody kills, most of the work of creating a table.
+var mysqlShared = []string{
+	"--innodb-file-per-table=0", "--innodb-stats-persistent=0", "--innodb-doublewrite=0", "--loose-sync-frm=0", "--loose-debug-no-sync",
+}
+
 // mysqlLog is the size of a new data directory's log, which the server must be told, too.
 const mysqlLog = "--loose-innodb-log-file-size=16M"
 
@@ -138,6 +143,7 @@ func newMySQL(program, dir string, args []string) (*MySQL, error) {
 				"--tmpdir=" + dir, // a server that starts deletes the temporary tables there, even those of other servers
 				"--bind-address=127.0.0.1", "--port=" + strconv.Itoa(port), "--skip-name-resolve", "--max-connections=1000",
 				mysqlLog, "--innodb-buffer-pool-size=32M", "--innodb-flush-log-at-trx-commit=2", "--innodb-use-native-aio=0",
+				"--key-buffer-size=64K", "--loose-aria-pagecache-buffer-size=1M", "--innodb-buffer-pool-load-at-startup=0",
 			}, more, args),
 		}, nil
 	})

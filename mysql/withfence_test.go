@@ -1,0 +1,234 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"math"
+	"testing"
+	"time"
+
+	driver "github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/locktest"
+	"github.com/fencelock/fencelock/mysql"
+)
+
+// notes returns a database with a table into which note writes.
+func notes(t *testing.T) (s *testserver.MySQL, written func() []string) {
+	s = database(t)
+	s.Exec("CREATE TABLE notes (text VARCHAR(20)) ENGINE = InnoDB")
+	return s, func() []string { return s.Strings("SELECT text FROM notes ORDER BY text") }
+}
+
+func note(text string) func(*sql.Tx) error {
+	return func(tx *sql.Tx) error {
+		_, err := tx.Exec("INSERT INTO notes VALUES ('" + text + "')")
+		return err
+	}
+}
+
+func nothing(*sql.Tx) error { return nil }
+
+func byWithFence(ctx context.Context, db *sql.DB, name string, add func(*sql.Tx) error) error {
+	return mysql.WithFence(ctx, db, name, 7, add)
+}
+
+type withFence struct{ db *sql.DB }
+
+func (f withFence) Admit(ctx context.Context, name string, t fencelock.Token) error {
+	return mysql.WithFence(ctx, f.db, name, t, nothing)
+}
+
+func TestWithFenceIsAFence(t *testing.T) {
+	t.Parallel()
+	db := dial(t, database(t).DSN())
+	locktest.RunFence(t, func(testing.TB) fencelock.Fence { return withFence{db} })
+}
+
+func TestWithFenceCommitsOnlyAfterSuccess(t *testing.T) {
+	t.Parallel()
+	s, written := notes(t)
+	dsn := "wait_timeout=1234"
+	if s.IsMariaDB() {
+		dsn += "&idle_transaction_timeout=77"
+	}
+	db := dial(t, s.DSN(), params(dsn))
+	db.SetMaxOpenConns(1)
+	db.SetConnMaxIdleTime(0)
+	before := sessionState(t, db)
+
+	require.NoError(t, mysql.WithFence(long(t), db, "n", 10, note("committed")))
+	require.ErrorIs(t, mysql.WithFence(long(t), db, "n", 9, func(*sql.Tx) error { panic("called") }), fencelock.ErrStale)
+	failed := errors.New("failed")
+	require.Same(t, failed, mysql.WithFence(long(t), db, "n", 20, func(tx *sql.Tx) error {
+		require.NoError(t, note("error")(tx))
+		return failed
+	}))
+	require.PanicsWithValue(t, "boom", func() {
+		_ = mysql.WithFence(long(t), db, "n", 20, func(tx *sql.Tx) error {
+			require.NoError(t, note("panic")(tx))
+			panic("boom")
+		})
+	})
+	require.Equal(t, before, sessionState(t, db), "the connection is back, with its settings")
+
+	ctx, cancel := context.WithCancel(long(t))
+	err := mysql.WithFence(ctx, db, "n", 20, func(tx *sql.Tx) error {
+		defer cancel()
+		return note("cancelled")(tx)
+	})
+	require.ErrorIs(t, err, context.Canceled)
+	require.NotErrorIs(t, err, mysql.ErrCommitUnknown)
+	require.NotErrorIs(t, err, mysql.ErrTxEnded)
+	require.NoError(t, mysql.WithFence(long(t), db, "n", 10, nothing), "token 20 was rolled back")
+	require.Equal(t, []string{"committed"}, written())
+}
+
+func TestWithFenceOptions(t *testing.T) {
+	t.Parallel()
+	s, _ := notes(t)
+	db := dial(t, s.DSN())
+	require.NoError(t, mysql.WithFence(long(t), db, "n", 10, nothing, mysql.Strict()))
+	require.ErrorIs(t, mysql.WithFence(long(t), db, "n", 10, nothing, mysql.Strict()), fencelock.ErrStale)
+	require.NoError(t, mysql.WithFence(long(t), db, "n", 9, nothing, fencelock.Prefix("other/")))
+
+	for level, seen := range map[sql.IsolationLevel]int{sql.LevelRepeatableRead: 0, sql.LevelReadCommitted: 1} {
+		s.Exec("DELETE FROM notes")
+		require.NoError(t, mysql.WithFence(long(t), db, "n", 10, func(tx *sql.Tx) error {
+			s.Exec("INSERT INTO notes VALUES ('meanwhile')")
+			var n int
+			err := tx.QueryRow("SELECT COUNT(*) FROM notes").Scan(&n)
+			require.Equal(t, seen, n, level)
+			return err
+		}, mysql.Isolation(level)))
+	}
+	for want, opts := range map[int][]fencelock.Option{
+		10: nil, 2: {mysql.IdleTimeout(1500 * time.Millisecond)}, 28800: {mysql.IdleTimeout(0)}, 31536000: {mysql.IdleTimeout(math.MaxInt64)},
+	} {
+		var seconds int
+		require.NoError(t, mysql.WithFence(long(t), db, "n", 10, func(tx *sql.Tx) error {
+			return tx.QueryRow("SELECT @@wait_timeout").Scan(&seconds)
+		}, opts...))
+		require.Equal(t, want, seconds)
+	}
+}
+
+func TestWithFenceSendsNothingForBadInput(t *testing.T) {
+	t.Parallel()
+	db, sp := spyOn(t, testserver.SharedMySQL(t).DSN())
+	sp.set(func(_ *spyConn, text string, send func() error) error {
+		t.Errorf("sent %s", text)
+		return send()
+	})
+	ctx := long(t)
+	for cause, err := range map[string]error{
+		"sql.Open":    mysql.WithFence(ctx, nil, "n", 1, nothing),
+		"name":        mysql.WithFence(ctx, db, "", 1, nothing),
+		"positive":    mysql.WithFence(ctx, db, "n", 0, nothing),
+		"function":    mysql.WithFence(ctx, db, "n", 1, nil),
+		"IdleTimeout": mysql.WithFence(ctx, db, "n", 1, nothing, mysql.IdleTimeout(-1)),
+		"Isolation":   mysql.WithFence(ctx, db, "n", 1, nothing, mysql.Isolation(sql.LevelSnapshot)),
+		"TTL":         mysql.WithFence(ctx, db, "n", 1, nothing, fencelock.TTL(time.Minute)),
+		"Strict":      mysql.Migrate(ctx, db, mysql.Strict()),
+	} {
+		require.ErrorContains(t, err, cause)
+	}
+}
+
+// After DDL, a later holder can get in. The earlier one must not overwrite its data.
+func TestWithFenceNoticesThatItsTransactionHasEnded(t *testing.T) {
+	t.Parallel()
+	s, written := notes(t)
+	s.Exec("CREATE TABLE scratch (i INT)")
+	db := dial(t, s.DSN())
+	for _, statement := range []string{"CREATE TABLE other (i INT)", "TRUNCATE scratch", "START TRANSACTION", "ROLLBACK"} {
+		s.Exec("DELETE FROM notes")
+		err := mysql.WithFence(long(t), db, statement, 100, func(tx *sql.Tx) error {
+			_, err := tx.Exec(statement)
+			require.NoError(t, err)
+			require.NoError(t, mysql.WithFence(long(t), db, statement, 200, note("200")))
+			return note("100")(tx)
+		})
+		require.ErrorIs(t, err, mysql.ErrTxEnded, statement)
+		require.Equal(t, []string{"200"}, written(), statement)
+	}
+
+	failed := errors.New("failed")
+	err := mysql.WithFence(long(t), db, "n", 1, func(tx *sql.Tx) error { return errors.Join(tx.Commit(), failed) })
+	require.ErrorIs(t, err, failed)
+	require.ErrorIs(t, err, mysql.ErrTxEnded)
+}
+
+func TestAFrozenHolderBlocksItsSuccessorOnlyForTheIdleTimeout(t *testing.T) {
+	t.Parallel()
+	s, written := notes(t)
+	dsn := ""
+	if s.IsMariaDB() { // these would override wait_timeout
+		dsn = "idle_transaction_timeout=3600&idle_write_transaction_timeout=3600"
+	}
+	db := dial(t, s.DSN(), params(dsn))
+	err := mysql.WithFence(long(t), db, "n", 100, func(tx *sql.Tx) error {
+		require.NoError(t, note("100")(tx))
+		ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second) // less than the default
+		defer cancel()
+		require.NoError(t, mysql.WithFence(ctx, db, "n", 200, note("200")))
+		return nil
+	}, mysql.IdleTimeout(2*time.Second))
+	require.ErrorContains(t, err, "IdleTimeout")
+	require.NotErrorIs(t, err, mysql.ErrCommitUnknown)
+	require.Equal(t, []string{"200"}, written())
+}
+
+func TestWithFenceSaysWhetherTheCommitIsUnknown(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	ctx, cancel := context.WithCancel(long(t))
+	resume := make(chan struct{})
+	defer close(resume)
+	for _, c := range []struct {
+		what    string
+		commit  hook
+		unknown bool
+	}{
+		{"lost reply", loseReply, true},
+		{"refused by a cluster", func(*spyConn, string, func() error) error { return &driver.MySQLError{Number: 1213} }, false},
+		{"no reply until ctx ends", func(_ *spyConn, _ string, send func() error) error { cancel(); <-resume; return send() }, true},
+	} {
+		db, sp := spyOn(t, s.DSN())
+		sp.set(func(conn *spyConn, text string, send func() error) error {
+			if text == "COMMIT" {
+				return c.commit(conn, text, send)
+			}
+			return send()
+		})
+		err := mysql.WithFence(ctx, db, c.what, 1, nothing)
+		require.Error(t, err, c.what)
+		require.Equal(t, c.unknown, errors.Is(err, mysql.ErrCommitUnknown), "%s: %v", c.what, err)
+	}
+}
+
+// withFenceOperation is for TestFailEachStatement. Its function ignores errors, as careless code does.
+func withFenceOperation(t *trial) {
+	t.server.Exec("CREATE TABLE IF NOT EXISTS fencelock_notes (text VARCHAR(20)) ENGINE = InnoDB")
+	t.server.Exec("DELETE FROM fencelock_notes")
+	var err error
+	t.failing(func() {
+		err = mysql.WithFence(long(t), t.db, t.name, t.last+10, func(tx *sql.Tx) error {
+			_, _ = tx.Exec("UPDATE `fencelock_notes` SET text = text")
+			_, insertErr := tx.Exec("INSERT INTO `fencelock_notes` VALUES ('written')")
+			return insertErr
+		})
+	})
+	written := t.server.Strings("SELECT text FROM fencelock_notes")
+	switch {
+	case err == nil:
+		require.Len(t, written, 1)
+		require.ErrorIs(t, admitOnce(long(t), t.healthy, t.name, t.last+9), fencelock.ErrStale)
+	case !errors.Is(err, mysql.ErrCommitUnknown):
+		require.Empty(t, written, err)
+	}
+}
