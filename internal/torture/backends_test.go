@@ -31,14 +31,17 @@ const prefix = "fencelock/" // the default
 
 func init() {
 	backends = map[string]backend{
-		"redis":       {time.Second, onRedis, openRedis},
-		"redlock":     {time.Second, onRedlock, openRedlock},
-		"pg-lease":    {time.Second, onPostgres, openPG(pg.NewLease)},
-		"pg-advisory": {2 * time.Second, onSessions, openPG(pg.NewAdvisory)},
-		"mysql-lease": {time.Second, onMySQL, openMySQL},
-		"etcd":        {2 * time.Second, onEtcd, openEtcd},
-		"etcd-auth":   {2 * time.Second, onEtcdWithPassword, openEtcdWithPassword},
-		"zk":          {2 * time.Second, onZooKeeper, openZK},
+		"redis":          {time.Second, onRedis, openRedis},
+		"redlock":        {time.Second, onRedlock, openRedlock},
+		"pg-lease":       {time.Second, onPostgres, openPG(pg.NewLease)},
+		"pg-advisory":    {2 * time.Second, onSessions, openPG(pg.NewAdvisory)},
+		"pg-row":         {2 * time.Second, onSessions, openPG(pg.NewRow)},
+		"mysql-lease":    {time.Second, onMySQL, openMySQL(mysql.NewLease)},
+		"mysql-advisory": {2 * time.Second, onMySQLSessions, openMySQL(mysql.NewAdvisory)},
+		"mysql-row":      {2 * time.Second, onMySQLSessions, openMySQL(mysql.NewRow)},
+		"etcd":           {2 * time.Second, onEtcd, openEtcd},
+		"etcd-auth":      {2 * time.Second, onEtcdWithPassword, openEtcdWithPassword},
+		"zk":             {2 * time.Second, onZooKeeper, openZK},
 	}
 }
 
@@ -81,7 +84,7 @@ func redises(all []*testserver.Redis, serving func() []*testserver.Redis) world 
 
 func startRedis(t *testing.T, n int) (nodes []*testserver.Redis) {
 	for range n {
-		nodes = append(nodes, testserver.StartRedis(t, "--appendonly", "yes", "--appendfsync", "always"))
+		nodes = append(nodes, testserver.StartDurableRedis(t))
 	}
 	return nodes
 }
@@ -193,6 +196,12 @@ func (o owned) Close(ctx context.Context) error {
 	return o.locker.Close(ctx)
 }
 
+// sqlLocker is a Locker whose database also has TxLock.
+type sqlLocker struct {
+	owned
+	increment incrementer
+}
+
 func openRedis(servers []string, opts ...fencelock.Option) (locker, error) {
 	c := dialRedis(servers[0])
 	l, err := redis.New(c, opts...)
@@ -217,6 +226,8 @@ func onPostgres(t *testing.T) world {
 	pool, err := pgxpool.New(soon(t), s.URL())
 	require.NoError(t, err)
 	require.NoError(t, pg.Migrate(soon(t), pool))
+	_, err = pool.Exec(soon(t), countersTable)
+	require.NoError(t, err)
 	pool.Close()
 	return world{
 		nodes: []node{s}, addrs: []string{s.Addr()},
@@ -247,12 +258,14 @@ func openPG[L locker](create func(*pgxpool.Pool, ...fencelock.Option) (L, error)
 			return nil, err
 		}
 		l, err := create(pool, opts...)
-		return owned{l, pool.Close}, err
+		return sqlLocker{owned{l, pool.Close}, pgIncrementer(pool)}, err
 	}
 }
 
 func onMySQL(t *testing.T) world {
-	s := testserver.StartMySQL(t, "--innodb-flush-log-at-trx-commit=1")
+	// The proxy may never tell the server that the connection of a transaction has ended.
+	s := testserver.StartMySQL(t, "--innodb-flush-log-at-trx-commit=1", "--loose-idle-transaction-timeout=2")
+	s.Exec(countersTable)
 	db, err := sql.Open("mysql", s.DSN())
 	require.NoError(t, err)
 	require.NoError(t, mysql.Migrate(soon(t), db))
@@ -261,28 +274,45 @@ func onMySQL(t *testing.T) world {
 		nodes: []node{s}, addrs: []string{s.Addr()},
 		urls:   func(addrs []string) []string { return []string{s.Via(addrs[0])} },
 		remove: func(name string) { s.Exec("UPDATE fencelock_locks SET owner = NULL WHERE name = ?", prefix+name) },
+		terminate: func() {
+			for _, id := range s.Strings("SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'fencelock' ORDER BY RAND() LIMIT 1") {
+				_, _ = s.Try("KILL CONNECTION " + id) // it may have ended
+			}
+		},
 		residue: func() []string {
-			return s.Strings("SELECT name FROM fencelock_locks WHERE owner IS NOT NULL AND expires_at > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))")
+			return s.Strings(`SELECT name FROM fencelock_locks
+				WHERE owner IS NOT NULL AND expires_at > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))
+				OR IS_USED_LOCK(LOWER(HEX(lock_key))) OR IS_USED_LOCK(SHA2(CONCAT('row of ', name), 256))`)
 		},
 	}
+}
+
+// onMySQLSessions is onMySQL where the hold is a session.
+func onMySQLSessions(t *testing.T) world {
+	w := onMySQL(t)
+	w.remove, w.session, w.pings = nil, true, true
+	return w
 }
 
 type silent struct{}
 
 func (silent) Print(...any) {}
 
-func openMySQL(servers []string, opts ...fencelock.Option) (locker, error) {
-	c, err := driver.ParseDSN(servers[0])
-	if err != nil {
-		return nil, err
+func openMySQL(create func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error)) func([]string, ...fencelock.Option) (locker, error) {
+	return func(servers []string, opts ...fencelock.Option) (locker, error) {
+		c, err := driver.ParseDSN(servers[0])
+		if err != nil {
+			return nil, err
+		}
+		c.Timeout, c.Logger = 2*time.Second, silent{}
+		connector, err := driver.NewConnector(c)
+		if err != nil {
+			return nil, err
+		}
+		db := sql.OpenDB(connector)
+		l, err := create(db, opts...)
+		return sqlLocker{owned{l, func() { _ = db.Close() }}, mysqlIncrementer(db)}, err
 	}
-	c.Timeout, c.Logger = 2*time.Second, silent{}
-	db, err := sql.Open("mysql", c.FormatDSN())
-	if err != nil {
-		return nil, err
-	}
-	l, err := mysql.NewLease(db, opts...)
-	return owned{l, func() { _ = db.Close() }}, err
 }
 
 func onEtcd(t *testing.T) world { return etcdWorld(t, testserver.EtcdCluster(t), "") }

@@ -144,6 +144,11 @@ func (h *history) excused(name string, earlier, later *hold, ttl time.Duration) 
 		if f.Excuses && mine && f.From < to && from < f.To {
 			return true
 		}
+		for _, at := range f.Closes { // the holder is promised to know within a second
+			if mine && at < later.start && to < at+time.Second {
+				return true
+			}
+		}
 	}
 	for _, o := range h.ops {
 		if o.Kind == stall && o.Worker == earlier.Worker && o.call < to && later.start-2*ttl < o.At {
@@ -251,6 +256,9 @@ func (h *history) vacuous(full float64, kinds []evil) (ps []problem) {
 	few("grants", h.count(acquire, ok), int(1000*full)/(2-min(1, int(full))))
 	if slices.ContainsFunc(h.ops, func(o *operation) bool { return o.Shared }) {
 		few("shared grants", h.sharedGrants(), int(300*full))
+	}
+	if slices.ContainsFunc(h.ops, func(o *operation) bool { return o.Kind == increment }) {
+		few("commits under a TxLock", h.count(increment, ok), int(1000*full))
 	}
 	few("losses told", h.count(lost, ""), int(full))
 	few("writes fenced off", h.count(write, refused), int(full))

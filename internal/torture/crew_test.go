@@ -19,7 +19,6 @@ type crew struct {
 	job     job // of all of them
 	w       world
 	dir     string
-	names   []string
 	members []*member // by their number; those that were killed stay
 }
 
@@ -70,7 +69,7 @@ func (c *crew) any(r *rand.Rand) (int, []*testserver.Proxy) {
 func (c *crew) pauseHolder(r *rand.Rand, reg *register) (int, func()) {
 	i, _ := c.any(r)
 	var writer int
-	if n, _ := fmt.Sscanf(reg.get(c.names[r.IntN(len(c.names))]).Value, "%d.", &writer); n == 1 && c.members[writer].killed == 0 {
+	if n, _ := fmt.Sscanf(reg.get(lastingNames[r.IntN(len(lastingNames))]).Value, "%d.", &writer); n == 1 && c.members[writer].killed == 0 {
 		i = writer
 	}
 	c.members[i].Pause()

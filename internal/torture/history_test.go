@@ -35,7 +35,8 @@ type event struct {
 	Token  fencelock.Token `json:"token,omitempty"`
 	Shared bool            `json:"shared,omitempty"` // the lock that the acquire asked for
 	Value  string          `json:"value,omitempty"`
-	Hold   int             `json:"hold,omitempty"` // the acquire that it belongs to
+	Count  int64           `json:"count,omitempty"` // what an increment has written
+	Hold   int             `json:"hold,omitempty"`  // the acquire that it belongs to
 	Result result          `json:"result,omitempty"`
 	Error  string          `json:"error,omitempty"`
 }
@@ -43,13 +44,14 @@ type event struct {
 type kind string
 
 const (
-	acquire kind = "acquire"
-	pass    kind = "pass" // the acquire got a hold that its process had already
-	release kind = "release"
-	lost    kind = "lost"  // the holder was told
-	write   kind = "write" // to the register
-	read    kind = "read"
-	stall   kind = "stall" // the process did not run between beginning and end
+	acquire   kind = "acquire"
+	pass      kind = "pass" // the acquire got a hold that its process had already
+	release   kind = "release"
+	lost      kind = "lost"  // the holder was told
+	write     kind = "write" // to the register
+	read      kind = "read"
+	increment kind = "increment" // of a counter, under a TxLock
+	stall     kind = "stall"     // the process did not run between beginning and end
 )
 
 type result string

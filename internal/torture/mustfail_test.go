@@ -84,11 +84,21 @@ var sabotages = []sabotage{
 		"an expired session is replaced with a new one", "./internal/zksession", "TestAnExpiredSessionIsNotReplaced",
 		[]edit{{"internal/zksession/dialer.go", "		s.end(fmt.Errorf(\"%w: it has expired\", ErrEnded))\n		return s.Err()\n", "		return nil\n"}},
 	},
+	{"TxLock drops a deadlock on a new name", "./mysql", "TestNoUpdateIsLostOnNewNames/TxLock", droppedDeadlock},
+	{"TxLock drops the error of a statement", "./mysql", "TestFailEachStatement/TxLock", droppedDeadlock},
 	{
 		"tokens after a crash ignore the bound", "./pg", "TestTokensRiseThroughCrashesAlthoughTheClockGoesBack",
 		[]edit{{"pg/token.go", "SELECT true, b.bound, b.bound FROM (", "SELECT true, 0, b.bound FROM ("}},
 	},
 }
+
+// droppedDeadlock makes mysql look for the counter with an UPDATE first, so that callers with new names
+// deadlock in the gaps that it locks, and then lose the error.
+var droppedDeadlock = []edit{{
+	"mysql/counter.go", "	res, err := r.exec(ctx, t.text(issueSQL, v))\n	if err != nil {\n		return lease.Grant{}, err\n",
+	"	_, _ = r.exec(ctx, t.text(\"UPDATE $locks SET token = token WHERE lock_key = $key\", v))\n" +
+		"	res, err := r.exec(ctx, t.text(issueSQL, v))\n	if err != nil {\n		return lease.Grant{}, nil\n",
+}}
 
 // race is how this test was built, so that most of it need not be built anew.
 func race() string {

@@ -23,6 +23,9 @@ type fault struct {
 	To     time.Duration
 	// Excuses an overlap of holds: no lock that expires can prevent it.
 	Excuses bool
+	// Closes has the moments at which it may have closed the connections of a holder that finds that
+	// out only with its next ping.
+	Closes []time.Duration
 }
 
 // nemesis does one thing after the other, with a pause between for all to recover.
@@ -55,10 +58,17 @@ func (n *nemesis) evils() []evil {
 		return func(f *fault) func() {
 			i, links := n.crew.any(n.Rand)
 			f.Worker = i
+			closing := func() {
+				if n.w.pings {
+					f.Closes = append(f.Closes, now())
+				}
+			}
+			closing()
 			for _, p := range links {
 				harm(p)
 			}
 			return func() {
+				closing()
 				for _, p := range links {
 					p.Delay(testserver.Both, 0, 0)
 					p.Heal()
@@ -104,7 +114,8 @@ func (n *nemesis) evils() []evil {
 	record := func(kind string, f func(name string)) {
 		if f != nil {
 			all = append(all, evil{kind, true, 0, func(what *fault) func() {
-				what.Name = n.crew.names[n.IntN(len(n.crew.names))]
+				names := currentNames()
+				what.Name = names[n.IntN(len(names))]
 				f(what.Name)
 				return nil
 			}})

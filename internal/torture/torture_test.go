@@ -50,8 +50,8 @@ func torture(t *testing.T, name string, b backend) {
 	require.NoError(t, err)
 	t.Cleanup(reg.close)
 	w := b.start(t)
-	c := &crew{t: t, w: w, dir: dir, names: []string{"a", "b", "c", "d"}}
-	c.job = job{Backend: name, TTL: b.ttl, Seed: *seed, Names: c.names, Register: reg.l.Addr().String()}
+	c := &crew{t: t, w: w, dir: dir}
+	c.job = job{Backend: name, TTL: b.ttl, Seed: *seed, Register: reg.l.Addr().String()}
 	for range workers {
 		c.hire()
 	}
@@ -72,7 +72,9 @@ func torture(t *testing.T, name string, b backend) {
 			h.killed[i] = m.killed
 		}
 	}
-	for _, name := range c.names {
+	parts := h.byName()
+	for name, h := range parts {
+		problems = append(problems, h.increments(name)...)
 		problems = append(problems, h.tokens(name)...)
 		problems = append(problems, h.exclusion(name, b.ttl)...)
 		problems = append(problems, h.register(name, func(info porcupine.LinearizationInfo) string {
@@ -89,8 +91,9 @@ func torture(t *testing.T, name string, b backend) {
 	for _, f := range n.faults {
 		kinds[f.Kind]++
 	}
-	t.Logf("%s, seed %d: %d faults %v, %d grants (%d shared), %d losses told, %d writes, %d fenced off", name, *seed,
-		len(n.faults), kinds, h.count(acquire, ok), h.sharedGrants(), h.count(lost, ""), h.count(write, ok), h.count(write, refused))
+	t.Logf("%s, seed %d: %d faults %v, %d names, %d grants (%d shared), %d losses told, %d writes, %d fenced off, %d commits under a TxLock", name, *seed,
+		len(n.faults), kinds, len(parts), h.count(acquire, ok), h.sharedGrants(), h.count(lost, ""), h.count(write, ok), h.count(write, refused),
+		h.count(increment, ok))
 	for i, p := range problems {
 		if i == 20 {
 			t.Errorf("and %d more", len(problems)-i)
@@ -118,7 +121,7 @@ func alive(t *testing.T, b backend, c *crew) (ps []problem) {
 		}
 	}()
 	const slow = 3 * time.Second
-	for _, name := range c.names {
+	for _, name := range currentNames() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*b.ttl+slow)
 		lock, err := l.Acquire(ctx, name)
 		cancel()

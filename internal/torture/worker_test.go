@@ -20,12 +20,11 @@ type job struct {
 	Servers  []string // as the worker is to reach them
 	TTL      time.Duration
 	Seed     uint64
-	Names    []string
 	Journal  string
 	Register string
 }
 
-// goroutines of each worker.
+// goroutines of each worker that use its Locker. On SQL servers, one more uses TxLock.
 const goroutines = 2
 
 // work is the main function of a worker process.
@@ -62,6 +61,14 @@ func work(args []string, in io.Reader, out io.Writer) error {
 			}
 		})
 	}
+	if database, isSQL := l.(sqlLocker); isSQL {
+		all.Go(func() {
+			w := worker{job: j, Rand: rand.New(rand.NewPCG(j.Seed, uint64(j.Worker)<<8|goroutines)), log: log}
+			for ctx.Err() == nil {
+				w.transact(ctx, database.increment)
+			}
+		})
+	}
 	fmt.Fprintln(out, "ready")
 	_, _ = io.Copy(io.Discard, in)
 	stop()
@@ -89,9 +96,14 @@ func shares(l locker) bool {
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
+func (w *worker) anyName() string {
+	names := currentNames()
+	return names[w.IntN(len(names))]
+}
+
 // turn is one acquisition and what is done with it.
 func (w *worker) turn(ctx context.Context) {
-	name := w.Names[w.IntN(len(w.Names))]
+	name := w.anyName()
 	var opts []fencelock.Option
 	shared := w.shares && w.IntN(2) == 0
 	if shared {

@@ -48,6 +48,7 @@ type world struct {
 	reap      func(name string) // all that the servers know of a name
 	terminate func()            // a session at the server
 	session   bool              // a hold is a session, and ends with it
+	pings     bool              // the holder finds out only by a ping that its session has ended
 
 	residue func() []string // what is left of locks
 }
