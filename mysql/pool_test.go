@@ -253,9 +253,9 @@ func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 		for _, dsn := range []string{"autocommit=1", "autocommit=0"} {
 			cases = append(cases, subtest{style + " " + dsn, func(t *testing.T) {
 				p := testserver.NewProxy(t, s.Addr())
-				testserver.Link{Proxy: p}.Delay(ttl / 10)
 				db := dial(t, s.Via(p.Addr()), params(dsn))
-				db.SetConnMaxIdleTime(0)
+				fill(t, db, 3) // a renewal and the release have no time to log in
+				testserver.Link{Proxy: p}.Delay(ttl / 10)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*ttl)
 				defer cancel()
 				lock, err := open(t, create, db, fencelock.TTL(ttl)).Acquire(ctx, t.Name())

@@ -203,8 +203,8 @@ func (f *filler) chars(s string) {
 	switch {
 	case s == "":
 		f.sql(empty)
-	case f.prepare:
-		f.text, f.args = append(f.text, '?'), append(f.args, s)
+	case f.prepare: // MySQL does not prepare a statement that joins a bare argument with an ASCII column
+		f.text, f.args = append(f.text, "CONVERT(? USING ascii)"...), append(f.args, s)
 	case strings.Trim(s, "0123456789abcdef") == "":
 		f.sql("'" + s + "'")
 	default: // escaping would depend on sql_mode
