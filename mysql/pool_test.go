@@ -244,10 +244,7 @@ func TestLongDurationsWork(t *testing.T) {
 func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 	t.Parallel()
 	s := database(t)
-	ttl := 5 * time.Second
-	if !testing.Short() {
-		ttl = 20 * time.Second // a reply then outlasts every fixed timeout of a second or two
-	}
+	const ttl = 5 * time.Second
 	var cases []subtest
 	for style, create := range styles {
 		for _, dsn := range []string{"autocommit=1", "autocommit=0"} {
