@@ -3,6 +3,7 @@ package redlock
 import (
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,14 +15,21 @@ import (
 	"github.com/fencelock/fencelock/locktest"
 )
 
-func TestConformance(t *testing.T) { runConformance(t, dial) }
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	runConformance(t, dial)
+}
 
 // runConformance runs the suite with Lockers that dial returns.
 func runConformance(t *testing.T, dial func(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker) {
 	nodes := start(t, 3)
+	var lockers sync.Map // those that are open
 	locktest.Run(t, locktest.Backend{
 		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
-			return dial(t, nodes.addrs(), opts...)
+			l := dial(t, nodes.addrs(), opts...)
+			lockers.Store(l, nil)
+			t.Cleanup(func() { lockers.Delete(l) })
+			return l
 		},
 		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
 			var far links
@@ -30,7 +38,8 @@ func runConformance(t *testing.T, dial func(tb testing.TB, addrs []string, opts 
 				p := testserver.NewProxy(t, s.Addr())
 				far, addrs = append(far, p), append(addrs, p.Addr())
 			}
-			return dial(t, addrs, opts...), far
+			// Three trips of a slow link, of 35 % of the TTL each, must fit into NodeTimeout.
+			return dial(t, addrs, append(opts, NodeTimeout(generous))...), far
 		},
 		Refused: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
 			var addrs []string
@@ -59,19 +68,22 @@ func runConformance(t *testing.T, dial func(tb testing.TB, addrs []string, opts 
 			}
 		},
 		Residue: func(testing.TB) []string { return nodes.residue() },
-		Commands: func(testing.TB) (n int) {
-			for _, s := range nodes {
-				n += s.Calls("eval", "evalsha")
+		Commands: func(t testing.TB) int {
+			// A call returns before its requests have reached the slowest node. The wait needs a limit,
+			// because a subscription does not end by itself.
+			ctx := within(t, time.Second)
+			for l := range lockers.Range {
+				_ = l.(*Locker).driver.wait(ctx)
 			}
-			return n
+			return nodes.scriptCalls()
 		},
 		Worker: func(testing.TB) *exec.Cmd {
 			return locktest.Self(nodesVar + "=" + strings.Join(nodes.addrs(), ","))
 		},
-		Queues: true,
-		// A node is waited for three quarters of it, on a busy machine too; and three trips of a
-		// slow link, 35 % each, must fit into NodeTimeout.
-		TTL: 1200 * time.Millisecond,
+		Queues:   true,
+		Features: locktest.MinHold | locktest.Holder,
+		Scope:    locktest.ScopeDriver,
+		TTL:      2 * time.Second,
 	})
 }
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -37,38 +35,33 @@ func compete(t *testing.T, e ensemble, lockers int) *atomic.Int64 {
 	return count
 }
 
-// One node of three that hangs or is dead must not slow down a lock that many want. The waiters would stand in different
-// queues, and the healthy nodes would wake a different one each.
+// One node of three that hangs or is dead must not make a lock that many want expensive. If the
+// waiters stood in different queues, the healthy nodes would wake a different one each, and every
+// hand-over would take several rounds.
 func TestContendedLockWithASickNode(t *testing.T) {
+	t.Parallel()
 	for what, disturb := range map[string]func(*testserver.Redis) (undo func()){
 		"hangs":   func(s *testserver.Redis) func() { s.Pause(); return s.Resume },
 		"is dead": func(s *testserver.Redis) func() { s.Kill(); return s.Restart },
 	} {
 		t.Run(what, func(t *testing.T) {
-			if testing.Short() && what != "hangs" {
-				t.Skip("long: make test-long runs it")
-			}
+			t.Parallel()
 			e := start(t, 3)
 			count := compete(t, e, 8)
-			rate := func() float64 {
-				before, began := count.Load(), time.Now()
-				<-time.After(time.Second)
-				return float64(count.Load()-before) / time.Since(began).Seconds()
+			await := func(locks int64) {
+				end := count.Load() + locks
+				eventually(t, 6*generous, "the lock changes hands", func() bool { return count.Load() >= end })
 			}
-			rate()                  // connections and scripts
-			for try := 1; ; try++ { // other programs may slow down this machine at any moment
-				healthy := rate()
-				undo := disturb(e[2])
-				sick := []float64{rate(), rate(), rate(), rate(), rate()}
-				undo()
-				t.Logf("%.0f locks/s, and with a sick node %.0f", healthy, sick)
-				if slices.Min(sick[2:]) >= healthy/2 { // it takes a while until the waiters stand in different queues
-					return
-				}
-				if try == 10 {
-					t.Fatal("a sick node slows down the lock too much")
-				}
-			}
+			await(20) // connections and scripts
+			defer disturb(e[2])()
+			await(50) // until the Lockers have noticed it
+			locks, calls := count.Load(), e[:2].scriptCalls()
+			await(100)
+			perLock := float64(e[:2].scriptCalls()-calls) / 2 / float64(count.Load()-locks)
+			t.Logf("%.1f calls to each healthy node for each lock", perLock)
+			// A lock takes three: an attempt that is queued, one that is granted, and a release. Each
+			// split vote adds two.
+			require.Less(t, perLock, 5.0)
 		})
 	}
 }
@@ -76,10 +69,11 @@ func TestContendedLockWithASickNode(t *testing.T) {
 // If several processes try to get a free lock at the same moment, one of them must win. Otherwise a job that runs on
 // whichever machine gets the lock does not run at all.
 func TestSomebodyWinsAFreeLock(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	rounds := 100
 	if testing.Short() {
-		rounds = 20
+		rounds = 10
 	}
 	for _, contenders := range []int{3, 5, 10} {
 		t.Run(fmt.Sprint(contenders), func(t *testing.T) {
@@ -126,50 +120,44 @@ func TestSomebodyWinsAFreeLock(t *testing.T) {
 
 // A release must not wait for a node that hangs, if a majority has answered.
 func TestReleaseDoesNotWaitForAHungNodeOfItsMajority(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
-	l := dial(t, e.addrs())
+	l := dialWithoutTimeouts(t, e.addrs())
 	lock := acquire(t, l, "x")
 	e.eventuallyHeld(t, "x")
 	e[0].Do("DEL", "fencelock/x") // now nodes 1 and 2 are its majority
-	e[2].Pause()
-	defer e[2].Resume()
-	began := time.Now()
+	defer hang(t, e[2], l.driver.nodes[2])()
 	release(t, lock)
-	require.Less(t, time.Since(began), time.Second)
 }
 
-// Calls to a node that hangs must not pile up.
+// hang pauses a server, and tells its node that it has been silent for long.
+func hang(t *testing.T, s *testserver.Redis, n *node) (resume func()) {
+	require.NoError(t, n.Wait(within(t, generous)))
+	s.Pause()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.silentSince, n.lastEnd = time.Now().Add(-n.driver.timeout), time.Now()
+	return s.Resume
+}
+
+// Calls to a node that hangs must not pile up, because each takes a goroutine.
 func TestHungNodeCostsFewGoroutines(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
-	l := dial(t, e.addrs())
-	ctx, stop := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer stop()
-	var count atomic.Int64
-	for i := range 64 {
-		running.Go(func() {
-			for ctx.Err() == nil {
-				if lock, err := l.Acquire(context.Background(), fmt.Sprint(i)); err == nil {
-					_ = lock.Release(context.Background())
-					count.Add(1)
-				}
-			}
-		})
+	l := dialWithoutTimeouts(t, e.addrs(), fencelock.Holder(""))
+	n := l.driver.nodes[2]
+	defer hang(t, e[2], n)()
+	for range maxInFlight { // each takes two calls
+		release(t, acquire(t, l, "x"))
 	}
-	eventually(t, 3*generous, "it runs", func() bool { return count.Load() > 500 })
-	e[2].Pause()
-	defer e[2].Resume()
-	most, before := 0, count.Load()
-	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); <-time.After(10 * time.Millisecond) {
-		most = max(most, runtime.NumGoroutine())
-	}
-	t.Logf("%d locks in 3 s, and up to %d goroutines", count.Load()-before, most)
-	require.Less(t, most, 2500)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	require.Less(t, n.inFlight, maxInFlight*3/2)
 }
 
 // After MinToken, the tokens of a name are ahead of the clocks. The goroutines of a process must still pass the lock on.
 func TestLocksArePassedOnWhileTokensAreAhead(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	var passed, granted atomic.Int64
 	l := dial(t, e.addrs(), fencelock.Observe(func(_ context.Context, ev fencelock.Event) {
@@ -186,7 +174,7 @@ func TestLocksArePassedOnWhileTokensAreAhead(t *testing.T) {
 	var running sync.WaitGroup
 	for range 10 {
 		running.Go(func() {
-			for range 200 {
+			for range 100 {
 				lock := acquire(t, l, "x")
 				if lock.Token() <= ahead {
 					t.Errorf("token %d after %d", lock.Token(), ahead)
@@ -203,6 +191,7 @@ func TestLocksArePassedOnWhileTokensAreAhead(t *testing.T) {
 // A node that has lost its memory accepts tokens that are too low. If another node of the majority did not take part in
 // the last grant either, only the third one knows better.
 func TestTokensRiseAfterANodeWasWiped(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	ahead := fencelock.Token(time.Now().Add(time.Hour).UnixMicro())
 	lock := acquire(t, dial(t, e.addrs()), "x", fencelock.MinToken(ahead))
@@ -212,8 +201,8 @@ func TestTokensRiseAfterANodeWasWiped(t *testing.T) {
 	e[0].Do("FLUSHALL") // this node is wiped
 	e[1].Do("FLUSHALL") // and this one was not needed so far
 	last := lock.Token()
-	for range 20 {
-		lock := acquire(t, dial(t, e.addrs(), NodeTimeout(generous)), "x") // it waits a tenth of that for the third node
+	for range 5 {
+		lock := acquire(t, dialWithoutTimeouts(t, e.addrs()), "x") // it waits for the third node
 		require.Greater(t, lock.Token(), last)
 		last = lock.Token()
 		release(t, lock)

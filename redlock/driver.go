@@ -42,6 +42,16 @@ var _ interface {
 
 func (d *driver) quorum() int { return len(d.nodes)/2 + 1 }
 
+// wait waits until nothing runs in the background, or until ctx ends.
+func (d *driver) wait(ctx context.Context) error {
+	for _, n := range d.nodes {
+		if err := n.Wait(ctx); err != nil {
+			return n.named(err)
+		}
+	}
+	return nil
+}
+
 // callTimeout returns how long to wait for a node within ttl.
 func (d *driver) callTimeout(ttl time.Duration) time.Duration { return min(d.timeout, ttl*3/4) }
 

@@ -20,6 +20,7 @@ import (
 var servers = []string{"10.0.0.1:6379", "10.0.0.2:6379", "10.0.0.3:6379"}
 
 func TestExample(t *testing.T) {
+	t.Parallel()
 	for i := range servers {
 		servers[i] = testserver.StartRedis(t).Addr()
 	}

@@ -3,6 +3,7 @@ package redlock
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"strings"
@@ -28,6 +29,10 @@ func TestMain(m *testing.M) {
 		}
 		return New(clients, opts...)
 	})
+	// Most tests wait for servers and timers, so more of them can run than there are processors.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
 	testserver.Main(m)
 }
 
@@ -76,6 +81,18 @@ func (limiter) ReportResult(error) {}
 func dial(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker {
 	tb.Helper()
 	return open(tb, clients(tb, addrs...), opts...)
+}
+
+// dialWithoutTimeouts returns a Locker for which no timeout ends during a test.
+func dialWithoutTimeouts(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker {
+	tb.Helper()
+	var nodes []redis.UniversalClient
+	for _, addr := range addrs {
+		c := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: time.Hour, PoolSize: 64})
+		tb.Cleanup(func() { c.Close() })
+		nodes = append(nodes, c)
+	}
+	return open(tb, nodes, append([]fencelock.Option{NodeTimeout(time.Hour), fencelock.TTL(time.Hour)}, opts...)...)
 }
 
 func open(tb testing.TB, nodes []redis.UniversalClient, opts ...fencelock.Option) *Locker {

@@ -15,6 +15,7 @@ import (
 )
 
 func TestNewRefusesWhatCannotBeAQuorum(t *testing.T) {
+	t.Parallel()
 	e := start(t, 2)
 	a, b := clients(t, e[0].Addr())[0], clients(t, e[1].Addr())[0]
 	again := clients(t, e[0].Addr())[0]
@@ -46,6 +47,7 @@ func TestNewRefusesWhatCannotBeAQuorum(t *testing.T) {
 
 // If the servers do not say who they are, New compares their addresses.
 func TestNewComparesAddressesWhereINFOIsRefused(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	var nodes []redis.UniversalClient
 	for _, s := range e {
@@ -61,6 +63,7 @@ func TestNewComparesAddressesWhereINFOIsRefused(t *testing.T) {
 }
 
 func TestNewRefusesBadOptions(t *testing.T) {
+	t.Parallel()
 	nodes := clients(t, "127.0.0.1:1")
 	for text, o := range map[string]fencelock.Option{
 		"NodeTimeout(0s)":  NodeTimeout(0),
@@ -77,6 +80,7 @@ func TestNewRefusesBadOptions(t *testing.T) {
 
 // Nodes that are down when the process starts must not keep it from starting.
 func TestNewWithNodesThatAreDown(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	e[1].Kill()
 	l := dial(t, e.addrs(), fencelock.TTL(2*time.Second))
@@ -95,6 +99,7 @@ func TestNewWithNodesThatAreDown(t *testing.T) {
 
 // A lock must not overwrite the token counter or the queue of another one.
 func TestNamesOfOurOwnKeysAreRefused(t *testing.T) {
+	t.Parallel()
 	l := dial(t, start(t, 1).addrs())
 	for _, f := range []func(context.Context, string, ...fencelock.Option) (fencelock.Lock, error){l.Acquire, l.TryAcquire} {
 		_, err := f(within(t, generous), "x:redlock")

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -17,41 +16,37 @@ import (
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-// One node of three that hangs delays neither acquires nor renewals nor releases.
+// One node of three that hangs delays neither acquires nor renewals nor releases. No timeout ends
+// the wait for it here, so a call that waited would not return.
 func TestHungNodeDelaysNothing(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
-	events := make(chan fencelock.Event, 1000)
-	l := dial(t, e.addrs(), fencelock.TTL(3*time.Second), fencelock.Observe(func(_ context.Context, ev fencelock.Event) {
-		if ev.Kind == fencelock.EventRenew {
-			events <- ev
-		}
-	}))
-	release(t, acquire(t, l, "warm")) // scripts and connections
+	l := dialWithoutTimeouts(t, e.addrs())
+	release(t, acquire(t, l, "x")) // for a new name, an attempt does wait for a moment
+	eventually(t, generous, "released everywhere", func() bool { return len(e.residue()) == 0 })
 	e[2].Pause()
-	began := time.Now()
-	lock := acquire(t, l, "x")
-	other := acquire(t, l, "y")
-	release(t, other)
-	assert.Less(t, time.Since(began), time.Second)
-	for range 4 { // longer than the TTL
-		ev := <-events
-		require.NoError(t, ev.Err)
-		require.Greater(t, lock.Valid(), 2*time.Second, "the renewal has waited for the hung node")
-	}
-	require.NoError(t, lock.Err())
-	release(t, lock)
-	e[2].Resume()
+	defer e[2].Resume()
+	ctx := within(t, generous)
+	r := lease.Request{Key: "fencelock/x", Attempt: attemptID(1), TTL: time.Hour, Tokens: 1}
+	g, err := l.driver.Try(ctx, r)
+	require.NoError(t, err)
+	errs := make([]error, 1)
+	l.driver.Renew(ctx, []lease.Request{r}, []lease.Grant{g}, errs)
+	require.NoError(t, errs[0])
+	require.NoError(t, l.driver.Release(ctx, r, g))
+	require.NoError(t, ctx.Err())
 }
 
 // If a minority has lost the lock, its holder keeps it, and renewals do not put it back there.
 func TestPartialRenewalKeepsTheLock(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
-	l, other := dial(t, e.addrs(), fencelock.TTL(time.Second)), dial(t, e.addrs())
+	l, other := dial(t, e.addrs(), fencelock.TTL(3*time.Second)), dial(t, e.addrs())
 	lock := acquire(t, l, "x")
 	e.eventuallyHeld(t, "x") // otherwise the lock may get there after the deletion
 	e[0].Do("DEL", "fencelock/x")
 	renewals := e[1].Calls("pexpire")
-	eventually(t, generous, "three renewals", func() bool { return e[1].Calls("pexpire") > renewals+3 })
+	eventually(t, generous, "two renewals", func() bool { return e[1].Calls("pexpire") >= renewals+2 })
 	require.NoError(t, lock.Err())
 	require.Zero(t, e[0].Do("EXISTS", "fencelock/x"), "a renewal has put the lock back")
 	_, err := other.TryAcquire(within(t, generous), "x")
@@ -70,6 +65,7 @@ func TestPartialRenewalKeepsTheLock(t *testing.T) {
 
 // Requests may reach a slow node after the lock has been released. They must not leave a lock there that nobody has.
 func TestSlowNodeKeepsNothing(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs(), fencelock.TTL(time.Minute))
 	release(t, acquire(t, l, "warm"))
@@ -91,6 +87,7 @@ func TestSlowNodeKeepsNothing(t *testing.T) {
 
 // If a release does not reach a node, it is repeated until the node is back.
 func TestReleaseIsRepeatedForANodeThatWasAway(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	p := testserver.NewProxy(t, e[2].Addr())
 	l := dial(t, []string{e[0].Addr(), e[1].Addr(), p.Addr()}, fencelock.TTL(time.Minute), NodeTimeout(time.Second))
@@ -111,6 +108,7 @@ func TestReleaseIsRepeatedForANodeThatWasAway(t *testing.T) {
 
 // A node that is away for long must not cost more and more memory.
 func TestFewReleasesAreKeptForADeadNode(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs(), fencelock.TTL(3*time.Second))
 	e[2].Kill()
@@ -135,6 +133,7 @@ func TestFewReleasesAreKeptForADeadNode(t *testing.T) {
 
 // If all nodes refuse an attempt, there is nothing to release.
 func TestRefusalCostsOneCallToEachNode(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l, other := dial(t, e.addrs(), fencelock.Passes(0)), dial(t, e.addrs())
 	lock := acquire(t, l, "x")
@@ -164,8 +163,9 @@ func (e ensemble) scriptCalls() (n int) {
 }
 
 func TestServersMayForgetTheScripts(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
-	l := dial(t, e.addrs(), fencelock.TTL(time.Second))
+	l := dial(t, e.addrs(), fencelock.TTL(3*time.Second))
 	lock := acquire(t, l, "x")
 	for _, s := range e {
 		s.Do("SCRIPT", "FLUSH")
@@ -182,6 +182,7 @@ func TestServersMayForgetTheScripts(t *testing.T) {
 // The clocks of two nodes of three jump, so the lock expires there, and there are two holders. The second one must have
 // the greater token, and the first one must be notified.
 func TestSecondHolderAfterAClockJumpHasTheGreaterToken(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	const ttl = 3 * time.Second
 	l, other := dial(t, e.addrs(), fencelock.TTL(ttl)), dial(t, e.addrs(), fencelock.TTL(ttl))
@@ -211,6 +212,7 @@ func TestSecondHolderAfterAClockJumpHasTheGreaterToken(t *testing.T) {
 }
 
 func TestTokensRiseWhileTheNodesClocksJump(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs())
 	var last fencelock.Token
@@ -229,6 +231,7 @@ func TestTokensRiseWhileTheNodesClocksJump(t *testing.T) {
 
 // Otherwise one caller with a wrong number could use up the tokens of a name.
 func TestMinTokenFarAheadIsRefused(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs())
 	now := fencelock.Token(time.Now().UnixMicro())
@@ -253,6 +256,7 @@ func TestMinTokenFarAheadIsRefused(t *testing.T) {
 
 // A counter that has reached the end refuses everything. One such node does not spoil the name.
 func TestCounterAtItsEnd(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs())
 	for _, s := range e {
@@ -270,6 +274,7 @@ func TestCounterAtItsEnd(t *testing.T) {
 
 // A request that arrives again after the release must not take the lock.
 func TestRepeatedRequestsTakeNothing(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	var addrs []string
 	var records []*testserver.Recording
@@ -293,6 +298,7 @@ func TestRepeatedRequestsTakeNothing(t *testing.T) {
 
 // If the replies to a successful attempt are lost, the client sends it again, and it still succeeds.
 func TestLostRepliesToAnAttemptAreNoRefusal(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	var addrs []string
 	var proxies []*testserver.RedisProxy
@@ -311,6 +317,7 @@ func TestLostRepliesToAnAttemptAreNoRefusal(t *testing.T) {
 }
 
 func TestMajorityOfAnotherClientIsRespected(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs())
 	e[0].Do("SET", "fencelock/x", "somebody", "PX", "60000")
@@ -328,6 +335,7 @@ func TestMajorityOfAnotherClientIsRespected(t *testing.T) {
 }
 
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	e := start(t, 5)
 	l, other := dial(t, e.addrs()), dial(t, e.addrs())
 	status := func() fencelock.Status {
@@ -375,6 +383,7 @@ func TestStatus(t *testing.T) {
 
 // If the replies to a release are lost, the client sends it again. The nodes have done it already, but that is no loss.
 func TestLostRepliesToAReleaseAreNoLoss(t *testing.T) {
+	t.Parallel()
 	var addrs []string
 	var proxies []*testserver.RedisProxy
 	for _, s := range start(t, 3) {
@@ -393,6 +402,7 @@ func TestLostRepliesToAReleaseAreNoLoss(t *testing.T) {
 // Nodes that remember no token may have lost the last one. So their majority is not enough while another node may still
 // answer, even if the caller does not want to wait for that.
 func TestForgetfulMajorityIsNotEnoughWhenTheCallerLeaves(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs(), NodeTimeout(generous)) // a tenth of that is for the node that hangs
 	release(t, acquire(t, l, "warm"))
@@ -408,6 +418,7 @@ func TestForgetfulMajorityIsNotEnoughWhenTheCallerLeaves(t *testing.T) {
 
 // A node that did not answer an hour ago may be well again, and it may be the only one that knows the last token.
 func TestNodeThatFailedLongAgoIsWaitedFor(t *testing.T) {
+	t.Parallel()
 	var n *node
 	given := false // whether the node counts as unresponsive during the call
 	l := open(t, []redis.UniversalClient{unreachable(t, func() { given = n != nil && n.isUnresponsive() })})
@@ -424,6 +435,7 @@ func TestNodeThatFailedLongAgoIsWaitedFor(t *testing.T) {
 // A node whose counter is out of reach for the others is of no use, but the others are a majority. If somebody has the lock
 // at one of them, that will end.
 func TestWaitsForNodesThatCanAgree(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	l := dial(t, e.addrs())
 	release(t, acquire(t, l, "x"))
@@ -438,6 +450,7 @@ func TestWaitsForNodesThatCanAgree(t *testing.T) {
 // A node ignores the token of a release if it is more than a day ahead. So such a release does not keep out an earlier
 // proposal of the same attempt that is still on its way.
 func TestLateProposalIsRefusedAfterAJumpOfTheTokens(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	proxy := testserver.NewRedisProxy(t, e[0].Addr())
 	l := dial(t, []string{proxy.Addr(), e[1].Addr(), e[2].Addr()}, fencelock.TTL(time.Minute))
@@ -452,6 +465,7 @@ func TestLateProposalIsRefusedAfterAJumpOfTheTokens(t *testing.T) {
 	late, delayed := proxy.Record(isLowProposal), proxy.Hold(isLowProposal)
 	release(t, acquire(t, l, "x"))
 	delayed.Wait()
+	defer delayed.Release()
 	eventually(t, generous, "node 0 has learned that the proposal is over", func() bool {
 		return e[0].Do("HGET", stateKey("x"), "counter") != nil
 	})

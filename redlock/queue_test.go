@@ -60,6 +60,7 @@ func receive(t *testing.T, got chan fencelock.Lock) fencelock.Lock {
 
 // Processes are served in the order in which they came, and each is woken by the release before it.
 func TestWaitersAreWokenInOrder(t *testing.T) {
+	t.Parallel()
 	e := start(t, 5)
 	dialPatient := func() *Locker { // only a message can explain that it gets the lock
 		l := dial(t, e.addrs(), fencelock.TTL(time.Minute))
@@ -91,6 +92,7 @@ func TestWaitersAreWokenInOrder(t *testing.T) {
 // A Locker may listen at only a majority of the nodes, for example because one subscription came too late. If one of these
 // nodes hangs, each hand-over is a split vote until the Locker has subscribed at the others.
 func TestAWaiterThatOnlyAMinorityWakesSubscribesAtTheOtherNodes(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	holder, l := dial(t, e.addrs(), fencelock.TTL(time.Hour)), dial(t, e.addrs(), fencelock.TTL(time.Hour))
 	l.driver.poll = time.Hour // a poll would subscribe, too
@@ -129,6 +131,7 @@ func viaProxies(t *testing.T, e ensemble, opts ...fencelock.Option) (*Locker, li
 
 // A waiter whose connections are closed does not delay the next one.
 func TestDeadWaiterIsPassedOver(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	lock := acquire(t, dial(t, e.addrs()), "x")
 	e.eventuallyHeld(t, "x") // otherwise a node may accept the waiter instead of queueing it
@@ -153,6 +156,7 @@ func TestDeadWaiterIsPassedOver(t *testing.T) {
 
 // A waiter that is stopped but still subscribed delays the others by a second at most.
 func TestFrozenWaiterLosesItsTurn(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	lock := acquire(t, dial(t, e.addrs()), "x")
 	e.eventuallyHeld(t, "x") // otherwise a node may accept the waiter instead of queueing it
@@ -172,6 +176,7 @@ func TestFrozenWaiterLosesItsTurn(t *testing.T) {
 
 // Where an ACL forbids publish/subscribe, waiters ask again and again.
 func TestWaitingWithoutPublishSubscribe(t *testing.T) {
+	t.Parallel()
 	for _, forbidden := range []string{"-publish", "-subscribe"} {
 		t.Run(forbidden, func(t *testing.T) {
 			e := start(t, 3)
@@ -198,6 +203,7 @@ func TestWaitingWithoutPublishSubscribe(t *testing.T) {
 
 // A Locker subscribes only if somebody has to wait, and stops when it is idle.
 func TestSubscribesOnlyToWait(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	channels := func() (n int) {
 		for _, s := range e {
@@ -231,6 +237,7 @@ func (n *scriptNode) listen() <-chan string {
 // All nodes have to wake the same waiter, although the requests reach them in different orders. So the place counts, and
 // a node keeps the lock for the one that it has woken.
 func TestLowestPlaceIsWokenFirst(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	woken := n.listen()
 	now := clockNow()
@@ -266,6 +273,7 @@ func TestLowestPlaceIsWokenFirst(t *testing.T) {
 // An attempt that other nodes have refused goes back to its place. Otherwise the nodes would wake different waiters from
 // now on.
 func TestRefusedAttemptKeepsItsPlace(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	woken := n.listen()
 	now := clockNow()
@@ -281,6 +289,7 @@ func TestRefusedAttemptKeepsItsPlace(t *testing.T) {
 
 // What an attempt gives back may reach a node late or twice. Then the attempt may have ended, or it waits in the queue.
 func TestLateReturnOfAVoteLeavesTheQueueAlone(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	ended, holder, waiting := attemptID(1), attemptID(2), attemptID(3)
@@ -297,6 +306,7 @@ func TestLateReturnOfAVoteLeavesTheQueueAlone(t *testing.T) {
 
 // If the last request of a process that shuts down gets the lock, perhaps nobody releases it.
 func TestCancelledWaiterAsksNoMore(t *testing.T) {
+	t.Parallel()
 	var commands atomic.Int64
 	l := open(t, []redis.UniversalClient{unreachable(t, func() { commands.Add(1) })})
 	commands.Store(0)

@@ -203,10 +203,8 @@ func (l *Locker) checkName(name string) error {
 // then, the locks expire there with their TTL. Close does not close the clients. It may be called again.
 func (l *Locker) Close(ctx context.Context) error {
 	err := l.eng.Close(ctx)
-	for _, n := range l.driver.nodes {
-		if wait := n.Wait(ctx); wait != nil && err == nil {
-			err = fmt.Errorf("fencelock: close: %w", n.named(wait))
-		}
+	if failed := l.driver.wait(ctx); failed != nil && err == nil {
+		err = fmt.Errorf("fencelock: close: %w", failed)
 	}
 	l.driver.end()
 	return err

@@ -32,7 +32,7 @@ func newScriptNode(t *testing.T) *scriptNode {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, n.Wait(within(t, generous))) })
 	d := &driver{prefix: "fencelock/"}
-	d.waiters.channel = "some channel"
+	d.waiters.channel = testserver.Prefix(t) + "channel"
 	return &scriptNode{t, n, server, d, d.prefix + testserver.Prefix(t)}
 }
 
@@ -78,13 +78,18 @@ func clockNow() fencelock.Token { return fencelock.Token(time.Now().UnixMicro())
 // The search in search_test.go is only as good as its model of a node. So the model and the scripts must agree about any
 // sequence of requests.
 func TestModelBehavesLikeTheScripts(t *testing.T) {
+	t.Parallel()
 	n, m := newScriptNode(t), &model{}
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	seen := map[string]int{}
 	attempt, b := attemptID(0), block{1, 1}
-	for i := range 5_000 {
+	steps := 20_000
+	if testing.Short() {
+		steps = 4_000
+	}
+	for i := range steps {
 		if rnd.IntN(3) > 0 { // otherwise the same again
 			attempt = attemptID(i - min(i, rnd.IntN(1+rnd.IntN(50))))
 			now := clockNow()
@@ -143,6 +148,7 @@ func TestModelBehavesLikeTheScripts(t *testing.T) {
 
 // The network or the client may deliver a request again after its attempt has ended, or for the first time.
 func TestLateCopiesAreRefused(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	a, b := attemptID(1), attemptID(2)
@@ -168,6 +174,7 @@ func TestLateCopiesAreRefused(t *testing.T) {
 
 // A process that has used many names may have forgotten the last token of this one.
 func TestUndoWithALowTokenDeletesTheLock(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	a := attemptID(1)
@@ -179,6 +186,7 @@ func TestUndoWithALowTokenDeletesTheLock(t *testing.T) {
 // The holder does not know that somebody has broken its lock. It releases the lock later, and that must report the loss,
 // whatever the node knew about the lock, and whatever has happened since.
 func TestReleaseAfterABreakReportsTheLoss(t *testing.T) {
+	t.Parallel()
 	holder, waiter := attemptID(1), attemptID(2)
 	for what, c := range map[string]struct {
 		before, after func(n *scriptNode, now fencelock.Token)
@@ -215,6 +223,7 @@ func TestReleaseAfterABreakReportsTheLoss(t *testing.T) {
 
 // The client counts the TTL from the first request.
 func TestCopyDoesNotProlongTheLock(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	a := attemptID(1)
@@ -229,6 +238,7 @@ func TestCopyDoesNotProlongTheLock(t *testing.T) {
 // Names do not pile up for ever, but a counter must not expire while its tokens are still ahead of what the node accepts
 // without one.
 func TestCountersExpireAWeekAfterTheirLastToken(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	requireWeekAfter := func(ahead fencelock.Token) {
@@ -249,6 +259,7 @@ func TestCountersExpireAWeekAfterTheirLastToken(t *testing.T) {
 
 // If a command fails in the middle of the script, no lock may be left behind, and no data of others may be lost.
 func TestWrongTypesAreReportedAndLeftAlone(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	for _, key := range n.keys() {
@@ -268,6 +279,7 @@ func TestWrongTypesAreReportedAndLeftAlone(t *testing.T) {
 
 // Other Redlock clients, and SET NX by hand, exclude us and are excluded.
 func TestLocksOfOtherClientsAreLeftAlone(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	a := attemptID(1)
@@ -281,6 +293,7 @@ func TestLocksOfOtherClientsAreLeftAlone(t *testing.T) {
 }
 
 func TestNothingLateChangesForHowLongALockIsKept(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	a, b := attemptID(1), block{now, now}
@@ -302,6 +315,7 @@ func TestNothingLateChangesForHowLongALockIsKept(t *testing.T) {
 
 // The text of a holder is not taken for that of the next one.
 func TestEachHolderHasItsOwnText(t *testing.T) {
+	t.Parallel()
 	n := newScriptNode(t)
 	now := clockNow()
 	a, b, c := attemptID(1), attemptID(2), attemptID(3)
@@ -325,6 +339,7 @@ func TestEachHolderHasItsOwnText(t *testing.T) {
 }
 
 func TestStatusCountsNoCrashedWaiters(t *testing.T) {
+	t.Parallel()
 	n, now := newScriptNode(t), clockNow()
 	n.driver.waiters.channel = n.key // only this test subscribes to it
 	stop, err := n.Subscribe(within(t, generous), n.key, func(string) {})

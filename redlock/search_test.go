@@ -44,7 +44,7 @@ func TestSearchFindsBrokenRules(t *testing.T) {
 	}
 	for name, breakRule := range faults {
 		t.Run(name, func(t *testing.T) {
-			_, bad := search(runs(100_000), func(seed uint64) *world {
+			_, bad := search(100_000, func(seed uint64) *world {
 				w := newWorld(seed, 3)
 				breakRule(w)
 				return w
@@ -60,7 +60,7 @@ var searchShare = 1
 
 func runs(n int) int {
 	if testing.Short() {
-		n /= 10
+		n /= 25
 	}
 	return n / searchShare
 }

@@ -36,6 +36,7 @@ func (c *counter) Next(_ context.Context, name string) (fencelock.Token, error) 
 }
 
 func TestTokensOfASource(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	src := &counter{}
 	l, other := dial(t, e.addrs(), Tokens(src)), dial(t, e.addrs(), Tokens(src))
@@ -72,6 +73,7 @@ func TestTokensOfASource(t *testing.T) {
 }
 
 func TestTokensThatCannotBeUsed(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	broken := errors.New("the table is gone")
 	for what, c := range map[string]struct {
@@ -99,6 +101,7 @@ func TestTokensThatCannotBeUsed(t *testing.T) {
 // If the lock expires before the source has issued its token, the next holder may have a lower one. So the late token is not
 // used.
 func TestTokenThatComesAfterTheTTLIsNotUsed(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	const ttl = time.Second
 	src := &counter{}
@@ -125,6 +128,7 @@ func TestTokenThatComesAfterTheTTLIsNotUsed(t *testing.T) {
 
 // The same if clocks jump, so that the first holder does not know that its lock has expired.
 func TestTokenThatComesAfterAClockJumpIsNotUsed(t *testing.T) {
+	t.Parallel()
 	e := start(t, 3)
 	src := &counter{}
 	asked, answer := make(chan struct{}), make(chan struct{})
@@ -165,6 +169,7 @@ func TestTokenThatComesAfterAClockJumpIsNotUsed(t *testing.T) {
 
 // Otherwise the error of Close would blame a node.
 func TestCloseDoesNotWaitForATokenSource(t *testing.T) {
+	t.Parallel()
 	asked, answer := make(chan struct{}), make(chan struct{})
 	l, err := New(clients(t, testserver.SharedRedis(t).Addr()), fencelock.Prefix(testserver.Prefix(t)),
 		Tokens(source(func(context.Context, string) (fencelock.Token, error) { // ignores its context
@@ -187,6 +192,7 @@ func TestCloseDoesNotWaitForATokenSource(t *testing.T) {
 }
 
 func TestCloseReturnsAtOnceIfTheClientsAreClosed(t *testing.T) {
+	t.Parallel()
 	nodes := clients(t, start(t, 3).addrs()...)
 	l, err := New(nodes)
 	require.NoError(t, err)
