@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
 const (
@@ -17,53 +18,71 @@ const (
 	// their votes back and try again after a random pause. The pauses double until somebody is alone.
 	firstSplitPause = 2 * time.Millisecond
 	lastSplitPause  = 128 * time.Millisecond
+	maxRounds       = 8
 
 	// maxProposals is how many blocks one round proposes. It needs another one if the nodes have accepted greater tokens
 	// meanwhile.
 	maxProposals = 4
 )
 
-var errSplit = errors.New("no attempt has a majority")
+var (
+	errSplit = errors.New("no attempt has a majority")
+
+	// errStuck ends an attempt that has returned votes for tokens that no majority can exceed. Only a
+	// contended lock gets there. As ErrHeld is wrapped, the engine undoes the attempt before the next.
+	errStuck = fmt.Errorf("redlock: the attempt has to start over: %w", fencelock.ErrHeld)
+)
 
 // Try implements lease.Driver.
 func (d *driver) Try(ctx context.Context, r lease.Request) (lease.Grant, error) {
-	return d.acquire(ctx, r)
+	return d.acquire(ctx, r, d.newProposer(r))
+}
+
+func (d *driver) newProposer(r lease.Request) *proposer {
+	if d.source != nil { // r.Min and r.Tokens concern the tokens of the source
+		return &proposer{tokens: &d.tokens, key: r.Key, size: 1}
+	}
+	return &proposer{tokens: &d.tokens, key: r.Key, minimum: r.Min, size: r.Tokens}
 }
 
 // acquire makes rounds until one gets the lock, or until somebody else is known to have it. If the request waits in the
 // nodes' queues, place is its place there. After any error except HeldError, something may remain at the nodes, and the
 // engine calls Undo.
-func (d *driver) acquire(ctx context.Context, r lease.Request, place ...string) (lease.Grant, error) {
-	for pause := firstSplitPause; ; pause *= 2 {
+func (d *driver) acquire(ctx context.Context, r lease.Request, p *proposer, place ...string) (lease.Grant, error) {
+	pauses := backoff.Backoff{Min: firstSplitPause, Max: lastSplitPause, Jitter: backoff.Full}
+	for round := 1; ; round++ {
 		if ctx.Err() != nil { // askAll would still send the proposal, and it could get the lock
 			return lease.Grant{}, ctx.Err()
 		}
-		g, err := d.runRound(ctx, r, place)
+		g, err := d.runRound(ctx, r, p, place)
 		switch {
 		case err == nil && d.source != nil:
 			return d.withOwnToken(ctx, r, g)
 		case err != errSplit:
 			return g, err
-		case pause > lastSplitPause:
+		case round == maxRounds:
 			return g, &fencelock.HeldError{}
 		}
-		sleep(ctx, rand.N(pause))
+		_ = pauses.Sleep(ctx)
 	}
 }
 
 // runRound proposes blocks of tokens until a majority of the nodes accepts one, or until it is clear that none will. In the
 // usual case, that is one round trip.
-func (d *driver) runRound(ctx context.Context, r lease.Request, place []string) (lease.Grant, error) {
-	size, minimum := r.Tokens, r.Min
-	if d.source != nil {
-		size, minimum = 1, 0 // they concern the tokens of the source
+func (d *driver) runRound(ctx context.Context, r lease.Request, p *proposer, place []string) (lease.Grant, error) {
+	if p.minimum >= maxToken {
+		return lease.Grant{}, farAhead(p.minimum)
 	}
-	if minimum >= maxToken {
-		return lease.Grant{}, farAhead(minimum)
-	}
-	b := newBallot(len(d.nodes), d.tokens.firstProposal(r.Key, minimum, d.now(), size))
+	b := newBallot(len(d.nodes), p.first(d.now()))
 	mayHold := make([]bool, len(d.nodes)) // which nodes may have accepted a block
-	for range maxProposals {
+	returnVotes := func(roundIsOver bool) {
+		if slices.Contains(mayHold, true) {
+			for _, last := range p.giveBack(b.block, roundIsOver) {
+				d.returnVotes(ctx, r, last, mayHold, place)
+			}
+		}
+	}
+	for proposals := 1; ; proposals++ {
 		result, sent := undecided, time.Now()
 		call, proposal := d.acquireCall(r, b.block, place), b.block
 		errs := askAll(ctx, d, d.callTimeout(r.TTL), func(ctx context.Context, n *node) (vote, error) {
@@ -88,43 +107,49 @@ func (d *driver) runRound(ctx context.Context, r lease.Request, place []string) 
 		switch {
 		case ctx.Err() != nil:
 			return lease.Grant{}, ctx.Err()
+		case result == outdated && proposals == maxProposals: // others were quicker each time
 		case result == outdated:
-			if proposal, ok := d.tokens.nextProposal(r.Key, b, minimum, d.now(), size); ok {
-				// Usually, the release of the next block also frees the nodes that accepted this one, and makes the others refuse
-				// it if it arrives late. That fails if the next block is lower, or if a node ignores it because it is a day
-				// ahead. We do not know how close to that limit a silent node is, so any jump of a minute counts.
-				if proposal.last < b.last || proposal.last > b.last+minute {
-					d.returnVotes(ctx, r, b.last, mayHold, place)
+			if next, ok := p.next(b, d.now()); ok {
+				if isJump(b.block, next) {
+					returnVotes(false)
 				}
-				b = newBallot(len(d.nodes), proposal)
+				b = newBallot(len(d.nodes), next)
 				continue
 			}
+			if p.isStuck(b) {
+				return lease.Grant{}, errStuck
+			}
 			if len(b.leftAtHolder()) == 0 { // a node at which somebody has the lock may accept a token later
-				return lease.Grant{}, d.noCommonToken(ctx, r, b, minimum)
+				return lease.Grant{}, d.noCommonToken(ctx, r, b, p.minimum)
 			}
 		case answered(errs) < d.quorum():
 			err := d.tooFewAnswers(errs)
-			if len(place) == 0 && !slices.Contains(mayHold, true) {
+			switch {
+			case d.mayPass(errs):
+				err = lease.Temporary(err)
+			case len(place) == 0 && !slices.Contains(mayHold, true):
 				err = lease.Definite(err)
 			}
 			return lease.Grant{}, err
 		}
-		d.returnVotes(ctx, r, b.last, mayHold, place)
+		returnVotes(true)
 		if result == refused {
 			left := b.leftAtHolder() // the holder loses its majority after the time below, unless it renews
 			return lease.Grant{}, &fencelock.HeldError{For: left[len(left)-d.quorum()], Holder: b.holderText()}
 		}
 		return lease.Grant{}, errSplit
 	}
-	d.returnVotes(ctx, r, b.last, mayHold, place) // others were quicker each time
-	return lease.Grant{}, errSplit
+}
+
+// mayPass reports whether a majority may have failed to answer only because nodes are clusters that
+// are moving the lock.
+func (d *driver) mayPass(errs []error) bool {
+	moving := count(errs, redisnode.IsMoving)
+	return moving > 0 && moving+answered(errs)+count(errs, isUnanswered) >= d.quorum()
 }
 
 // returnVotes ends what a refused attempt has at the nodes that may have accepted it.
 func (d *driver) returnVotes(ctx context.Context, r lease.Request, last fencelock.Token, mayHold []bool, place []string) {
-	if !slices.Contains(mayHold, true) {
-		return
-	}
 	askAll(ctx, d, d.callTimeout(r.TTL), func(ctx context.Context, n *node) (s standing, err error) {
 		if mayHold[n.index] {
 			s, err = d.endAt(ctx, n, r, last, forRefusal, place...)

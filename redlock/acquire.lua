@@ -18,7 +18,7 @@ end
 
 local counter, unreleased = unpack(redis.call('HMGET', KEYS[2], 'counter', 'unreleased'))
 local free = not lock or string.sub(lock, 1, 33) == attempt .. ':'
-local day = 86400000000
+local day = MAX_AHEAD
 -- In the usual case, there is no reason to refuse, and the node does not need its clock. Otherwise look for a reason. If
 -- there is none, accept below.
 if not (free and counter and tonumber(first) > tonumber(counter) and tonumber(last) <= counter + day) then
@@ -47,7 +47,8 @@ if not (free and counter and tonumber(first) > tonumber(counter) and tonumber(la
   end
 end
 
--- If the last holder has not released the lock, it has lost it. Its release may still come, and must say so.
+-- If the last holder has not released the lock, it has lost it. The fields unreleased and lost tell
+-- that to the release.lua of commit 6220475, whose processes may run beside ours.
 if unreleased and unreleased ~= '' and unreleased ~= string.match(lock or '', '%d+$') then
   redis.call('HSET', KEYS[2], 'lost', unreleased)
 end

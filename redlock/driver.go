@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,7 @@ var _ interface {
 	lease.Keeper
 	lease.Sharer
 	lease.Queuer
+	lease.QueueChecker
 	lease.Idler
 	lease.Inspector
 } = (*driver)(nil)
@@ -53,7 +55,7 @@ func (d *driver) wait(ctx context.Context) error {
 }
 
 // callTimeout returns how long to wait for a node within ttl.
-func (d *driver) callTimeout(ttl time.Duration) time.Duration { return min(d.timeout, ttl*3/4) }
+func (d *driver) callTimeout(ttl time.Duration) time.Duration { return min(d.timeout, ttl/4*3) }
 
 // askAll calls ask for all nodes at the same time and passes their answers to decided, until that returns true. missing is
 // how many answers may still follow. askAll also returns if
@@ -111,15 +113,22 @@ func askAll[T any](ctx context.Context, d *driver, timeout time.Duration,
 	return errs
 }
 
-// answered returns how many of the errors of askAll are nil.
-func answered(errs []error) (n int) {
+// count returns how many of the errors of askAll are of a kind.
+func count(errs []error, isOfKind func(error) bool) (n int) {
 	for _, err := range errs {
-		if err == nil {
+		if isOfKind(err) {
 			n++
 		}
 	}
 	return n
 }
+
+func answered(errs []error) int { return count(errs, func(err error) bool { return err == nil }) }
+
+func isUnanswered(err error) bool { return errors.Is(err, errNoAnswer) }
+
+// isForbidden reports whether so many nodes refuse a call for good that no majority can confirm it.
+func (d *driver) isForbidden(errs []error) bool { return count(errs, redisnode.IsFinal) >= d.quorum() }
 
 // tooFewAnswers is the error if no majority has answered. It says why.
 func (d *driver) tooFewAnswers(errs []error) error {
@@ -129,7 +138,21 @@ func (d *driver) tooFewAnswers(errs []error) error {
 			why = append(why, d.nodes[i].named(err))
 		}
 	}
+	if count(errs, isUnanswered) >= d.quorum() {
+		why = append(why, fmt.Errorf("if the nodes are only slow, raise the option NodeTimeout(%v) or the TTL", d.timeout))
+	}
 	return fmt.Errorf("redlock: %d of %d nodes answered, which is not enough to decide: %w", answered(errs), len(errs), errors.Join(why...))
+}
+
+// unconfirmed is the error of a release that no majority has answered.
+func (d *driver) unconfirmed(ctx context.Context, errs []error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case d.isForbidden(errs):
+		return lease.Final(d.tooFewAnswers(errs))
+	}
+	return d.tooFewAnswers(errs)
 }
 
 // standing is what a node says about the lock of an attempt.
@@ -266,18 +289,16 @@ func (d *driver) endEverywhere(ctx context.Context, r lease.Request, last fencel
 // Release implements lease.Driver. If some nodes do not answer, they are informed in the background.
 func (d *driver) Release(ctx context.Context, r lease.Request, g lease.Grant) error {
 	t, errs := d.endEverywhere(ctx, r, g.State.(block).last, forRelease)
-	switch {
-	case answered(errs) >= d.quorum():
-		return t.loss(d.quorum())
-	case ctx.Err() != nil:
-		return ctx.Err()
+	if answered(errs) < d.quorum() {
+		return d.unconfirmed(ctx, errs)
 	}
-	return d.tooFewAnswers(errs)
+	return t.loss(d.quorum())
 }
 
 // Keep implements lease.Keeper. Nobody else can get the lock while a majority keeps it.
 func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left time.Duration) error {
-	call := keepScript.Call(d.keys(r.Key)[:2], lockValue(r.Attempt, g.State.(block)), millis(left+time.Millisecond))
+	roundedUp := strconv.FormatInt(left.Milliseconds()+1, 10)
+	call := keepScript.Call(d.keys(r.Key)[:2], lockValue(r.Attempt, g.State.(block)), roundedUp)
 	var t tally
 	errs := askAll(ctx, d, d.callTimeout(r.TTL), func(ctx context.Context, n *node) (standing, error) {
 		return standingOf(n.run(ctx, call)[0])
@@ -290,10 +311,8 @@ func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left 
 		return nil
 	case t.loss(d.quorum()) != nil:
 		return d.Release(ctx, r, g) // finds out whether an earlier call has released the lock
-	case ctx.Err() != nil:
-		return ctx.Err()
 	}
-	return d.tooFewAnswers(errs)
+	return d.unconfirmed(ctx, errs)
 }
 
 // CanShare implements lease.Sharer.
@@ -314,17 +333,8 @@ func (d *driver) Undo(ctx context.Context, r lease.Request) error {
 
 func (d *driver) undo(ctx context.Context, r lease.Request, last fencelock.Token, reason string) error {
 	_, errs := d.endEverywhere(ctx, r, last, reason)
-	done := 0
-	for _, err := range errs {
-		if !isWorthRetrying(err) { // or the server refuses with an error of its own, and would do so again
-			done++
-		}
-	}
-	switch {
-	case done >= d.quorum():
+	if len(errs)-count(errs, isWorthRetrying) >= d.quorum() { // done, or refused for good
 		return nil
-	case ctx.Err() != nil:
-		return ctx.Err()
 	}
-	return d.tooFewAnswers(errs)
+	return d.unconfirmed(ctx, errs)
 }

@@ -9,6 +9,11 @@ local lock = redis.call('GET', KEYS[1])
 local kept = string.rep('0', 32) .. string.sub(ARGV[1], 33)
 if lock == kept then return 'ours' end -- a copy of this call must not keep it for longer
 if lock ~= ARGV[1] then return lock and 'taken' or 'deleted' end
-redis.call('HSET', KEYS[2], 'unreleased', '')
+redis.call('PEXPIRE', KEYS[1], ARGV[2]) -- first, because a server at maxmemory allows all writes after this one
 redis.call('SET', KEYS[1], kept, 'PX', ARGV[2])
+local counter, released = unpack(redis.call('HMGET', KEYS[2], 'counter', 'released'))
+if counter then -- see release.lua
+  local id = string.sub(ARGV[1], 33 - ID_LENGTH, 32) .. ' '
+  redis.call('HSET', KEYS[2], 'unreleased', '', 'released', string.sub(id .. (released or ''), 1, RELEASED_LENGTH))
+end
 return 'ours'

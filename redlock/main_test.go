@@ -100,7 +100,7 @@ func open(tb testing.TB, nodes []redis.UniversalClient, opts ...fencelock.Option
 	l, err := New(nodes, opts...)
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		ctx, cancel := context.WithTimeout(context.Background(), 2*generous)
 		defer cancel()
 		if err := l.Close(ctx); err != nil {
 			tb.Errorf("Close: %v", err)
@@ -136,7 +136,7 @@ func ownKeys(name string) []string {
 // eventually polls for a state.
 func eventually(tb testing.TB, within time.Duration, what string, is func() bool) {
 	tb.Helper()
-	for end := time.Now().Add(within); !is(); time.Sleep(2 * time.Millisecond) {
+	for end := time.Now().Add(within); !is(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			tb.Fatalf("not within %v: %s", within, what)
 		}

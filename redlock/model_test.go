@@ -1,6 +1,7 @@
 package redlock
 
 import (
+	"slices"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -9,12 +10,11 @@ import (
 // model does what acquire.lua, renew.lua and release.lua do at one node, without the queue.
 // TestModelBehavesLikeTheScripts compares them.
 type model struct {
-	attempt    string // that has the lock, or ""
-	block      block  // that it was granted
-	counter    fencelock.Token
-	unreleased fencelock.Token // last token of the last lease that has not been released
-	lost       fencelock.Token // last token of the last lease that ended without a release
-	now        fencelock.Token // the node's clock
+	attempt  string // that has the lock, or ""
+	block    block  // that it was granted
+	counter  fencelock.Token
+	released []string        // the last attempts that have released the lock, the latest first
+	now      fencelock.Token // the node's clock
 
 	acceptsEqual bool // a fault: accepts what is equal to the counter
 }
@@ -27,10 +27,7 @@ func (m *model) acquire(attempt string, b block) vote {
 		return vote{verdict: v, counter: m.counter, now: m.now, holder: m.attempt}
 	}
 	isNew := m.counter == 0
-	if m.attempt == "" && m.unreleased != 0 {
-		m.lost = m.unreleased
-	}
-	m.attempt, m.block, m.counter, m.unreleased = attempt, b, b.last, b.last
+	m.attempt, m.block, m.counter = attempt, b, b.last
 	return vote{verdict: accepted, counter: b.last, isNew: isNew}
 }
 
@@ -56,22 +53,23 @@ func (m *model) judge(attempt string, b block) verdict {
 }
 
 func (m *model) release(attempt string, last fencelock.Token, reason string) standing {
-	s := ours
+	had := m.attempt == attempt && m.block.last == last
 	if m.attempt == attempt && (reason == forRelease || m.block.last <= last) {
-		m.attempt, m.unreleased = "", 0
-	} else if m.unreleased == last || m.lost >= last || m.counter < last {
-		s = deleted
-		if m.attempt != "" {
-			s = taken
-		}
+		m.attempt = ""
 	}
 	if last > m.counter && last-day <= max(m.counter, m.now) {
 		m.counter = last
 	}
-	if reason == forBreak && last <= m.counter {
-		m.lost = max(m.lost, last)
+	if had && reason == forRelease {
+		m.released = append([]string{attempt}, m.released[:min(len(m.released), maxReleased-1)]...)
 	}
-	return s
+	switch {
+	case had || slices.Contains(m.released, attempt):
+		return ours
+	case m.attempt != "":
+		return taken
+	}
+	return deleted
 }
 
 func (m *model) renew(attempt string, b block) standing {

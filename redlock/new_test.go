@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,7 +72,6 @@ func TestNewRefusesBadOptions(t *testing.T) {
 		"NodeTimeout(5ns)": NodeTimeout(5), // the unit is missing
 		"Tokens(nil)":      Tokens(nil),
 		"TTL(1ms)":         fencelock.TTL(time.Millisecond),
-		"opening brace":    fencelock.Prefix("a{b"),
 		"option 0 is nil":  nil,
 	} {
 		_, err := New(nodes, o)
@@ -98,12 +99,38 @@ func TestNewWithNodesThatAreDown(t *testing.T) {
 }
 
 // A lock must not overwrite the token counter or the queue of another one.
-func TestNamesOfOurOwnKeysAreRefused(t *testing.T) {
+func TestOnlyNamesOfOurOwnKeysAreRefused(t *testing.T) {
 	t.Parallel()
 	l := dial(t, start(t, 1).addrs())
 	for _, f := range []func(context.Context, string, ...fencelock.Option) (fencelock.Lock, error){l.Acquire, l.TryAcquire} {
-		_, err := f(within(t, generous), "x:redlock")
-		require.ErrorContains(t, err, "reserved")
+		for _, key := range slices.Concat(ownKeys("x")[1:], ownKeys("{tag}x")[1:]) {
+			_, err := f(within(t, generous), strings.TrimPrefix(key, "fencelock/"))
+			require.ErrorContains(t, err, "reserved")
+		}
 	}
-	release(t, acquire(t, l, "x:redlock:y"))
+	for _, name := range []string{"x:redlock", "x:state:redlock", "x:redlock:y"} {
+		release(t, acquire(t, l, name))
+	}
+}
+
+func TestPrefixMayHaveBraces(t *testing.T) {
+	t.Parallel()
+	addrs := start(t, 1).addrs()
+	for _, prefix := range []string{"app{}/", "a{b", "{app}/"} {
+		l, other := dial(t, addrs, fencelock.Prefix(prefix)), dial(t, addrs, fencelock.Prefix(prefix))
+		lock := acquire(t, l, "x", fencelock.MinToken(clockNow()+hour))
+		release(t, lock)
+		require.Greater(t, acquire(t, other, "x").Token(), lock.Token())
+	}
+}
+
+func TestNewAcceptsWrappersThatCannotBeCompared(t *testing.T) {
+	t.Parallel()
+	var nodes []redis.UniversalClient
+	for _, c := range clients(t, start(t, 3).addrs()...) {
+		nodes = append(nodes, uncomparable{UniversalClient: c})
+	}
+	require.NotPanics(t, func() { open(t, nodes) })
+	_, err := New([]redis.UniversalClient{nodes[0], nodes[1], nodes[0]})
+	require.ErrorContains(t, err, "nodes 0 and 2 are the same server")
 }

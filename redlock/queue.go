@@ -2,6 +2,7 @@ package redlock
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"strings"
 	"sync"
@@ -25,7 +26,7 @@ type waiters struct {
 
 	mu         sync.Mutex
 	byAttempt  map[string]*waiter
-	nextListen time.Time // when to try again to subscribe, after most nodes have refused it
+	nextListen time.Time // when to try again to subscribe, after that has failed at most nodes
 }
 
 type waiter struct {
@@ -37,12 +38,13 @@ type waiter struct {
 func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error) {
 	w := d.waiters.add(r, len(d.nodes))
 	defer d.waiters.remove(r)
+	p := d.newProposer(r)
 	var place []string
 	if d.isListening() {
 		place = d.newPlace()
 	}
 	for {
-		g, err := d.acquire(ctx, r, place...)
+		g, err := d.acquire(ctx, r, p, place...)
 		var held *fencelock.HeldError
 		if !errors.As(err, &held) {
 			return g, err
@@ -152,8 +154,8 @@ func (d *driver) isListening() bool {
 	return listening >= d.quorum()
 }
 
-// listen subscribes at all nodes where we have not, and returns when a majority has confirmed it. If that fails, for example
-// because no user may subscribe, the next calls do nothing for a while.
+// listen subscribes at all nodes where we have not, and returns when a majority has confirmed it. If
+// that fails, the next calls do nothing for a moment, or for long if the nodes forbid it.
 func (d *driver) listen(ctx context.Context) {
 	d.waiters.mu.Lock()
 	wait := time.Until(d.waiters.nextListen)
@@ -162,17 +164,33 @@ func (d *driver) listen(ctx context.Context) {
 		return
 	}
 	listening := 0
-	askAll(ctx, d, d.timeout, func(ctx context.Context, n *node) (struct{}, error) {
+	errs := askAll(ctx, d, d.timeout, func(ctx context.Context, n *node) (struct{}, error) {
 		return struct{}{}, n.subscribe(ctx)
 	}, func(int, struct{}, int) bool {
 		listening++
 		return listening >= d.quorum()
 	})
 	if listening < d.quorum() && ctx.Err() == nil {
+		pause := shortestPoll
+		if d.isForbidden(errs) {
+			pause = listenAgain
+		}
 		d.waiters.mu.Lock()
-		d.waiters.nextListen = time.Now().Add(listenAgain)
+		d.waiters.nextListen = time.Now().Add(pause)
 		d.waiters.mu.Unlock()
 	}
+}
+
+// CanQueue implements lease.QueueChecker. A process that always gets the lock has never subscribed,
+// so it has to try.
+func (d *driver) CanQueue(ctx context.Context) bool {
+	if !d.isListening() {
+		r := lease.Request{Attempt: rand.Text()} // without a waiter, a new subscription ends at once
+		d.waiters.add(r, 0)
+		defer d.waiters.remove(r)
+		d.listen(ctx)
+	}
+	return d.isListening()
 }
 
 func (n *node) subscribe(ctx context.Context) error {

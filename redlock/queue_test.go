@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/redisnode"
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -199,6 +200,36 @@ func TestWaitingWithoutPublishSubscribe(t *testing.T) {
 			release(t, receive(t, got))
 		})
 	}
+}
+
+// Where waiters cannot subscribe, they poll. A process whose goroutines want the lock all the time
+// has to leave them a gap, although it never waits for a node itself.
+func TestBusyProcessNoticesThatOthersPoll(t *testing.T) {
+	t.Parallel()
+	e := start(t, 3)
+	require.True(t, dial(t, e.addrs(), NodeTimeout(generous)).driver.CanQueue(within(t, generous)))
+	for _, s := range e {
+		s.Do("ACL", "SETUSER", "default", "resetchannels")
+	}
+	busy := dial(t, e.addrs(), NodeTimeout(generous))
+	ctx, stop := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	var locks atomic.Int64
+	for range 4 {
+		running.Go(func() {
+			for ctx.Err() == nil {
+				_ = fencelock.WithLock(ctx, busy, "x", func(ctx context.Context, _ fencelock.Token) error {
+					locks.Add(1)
+					return backoff.Sleep(ctx, 5*time.Millisecond)
+				})
+			}
+		})
+	}
+	eventually(t, generous, "it is busy", func() bool { return locks.Load() > 4 })
+	release(t, acquire(t, dial(t, e.addrs()), "x"))
+	require.False(t, busy.driver.CanQueue(within(t, generous)))
 }
 
 // A Locker subscribes only if somebody has to wait, and stops when it is idle.

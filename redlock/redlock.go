@@ -27,14 +27,15 @@
 // one, because the second has the greater token.
 //
 // The nodes must be masters that fail independently and have no replicas to fail over to. They must remember the tokens
-// after a restart, which takes the setting appendfsync always, and must not evict keys. If nodes do lose their data, only
-// clocks keep the tokens rising.
+// after a restart, which takes the settings appendonly yes and appendfsync always, and must not evict keys; see
+// docs/redlock.md. If nodes do lose their data, only clocks keep the tokens rising.
 //
 // # Keys
 //
 // The lock is a plain string at prefix + name, as other Redlock clients keep it, so they exclude each other. Our other keys
 // begin with the prefix as well, are in the same hash slot, and end with ":redlock": a hash with the token counter, which
-// expires seven days after the last token, and a sorted set with those who wait. Names that end with ":redlock" are refused.
+// expires seven or eight days after the last token, and a sorted set with those who wait. A name is refused if its lock
+// would be such a key. All users of a lock need the same prefix and the same name.
 package redlock
 
 import (
@@ -43,7 +44,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"strings"
+	"reflect"
 	"sync"
 	"time"
 
@@ -80,7 +81,8 @@ func Tokens(source fencelock.TokenSource) fencelock.Option {
 // NodeTimeout sets how long to wait for a node that does not answer, if its answer is needed. The default is 2 seconds,
 // and three quarters of the TTL are the maximum. If a majority has answered, nobody waits longer than a tenth of this
 // time for a node that answers no call at all. If only one connection to a node is stuck, the call that uses it may take
-// the whole time. For New only.
+// the whole time. Raise it if a healthy node may need longer for a reply, or for the five round trips of a first request
+// on a new connection. For New only.
 func NodeTimeout(d time.Duration) fencelock.Option {
 	return func(s *option.Set) { s.Put(timeoutKey, d) }
 }
@@ -97,7 +99,7 @@ const (
 // New refuses a node that is given twice, because its vote would count twice. It recognises the server by its run_id, or by
 // its address if the server does not tell its run_id. It waits at most a second for the answers.
 func New(clients []redis.UniversalClient, opts ...fencelock.Option) (*Locker, error) {
-	set, err := lease.Settings("redlock", opts, tokensKey, timeoutKey)
+	set, err := lease.Options("redlock.New", option.ForLocker, opts, tokensKey, timeoutKey)
 	if err != nil {
 		return nil, err
 	}
@@ -111,9 +113,6 @@ func New(clients []redis.UniversalClient, opts ...fencelock.Option) (*Locker, er
 func newDriver(clients []redis.UniversalClient, set option.Set) (*driver, error) {
 	if len(clients)%2 == 0 {
 		return nil, fmt.Errorf("got %d nodes, but the number must be odd; use 3 or 5 independent nodes", len(clients))
-	}
-	if err := redisnode.CheckPrefix(set.Prefix); err != nil {
-		return nil, err
 	}
 	d := &driver{timeout: defaultTimeout, ttl: set.TTL, poll: defaultPoll, prefix: set.Prefix}
 	if v := set.Own(timeoutKey); v != nil {
@@ -157,7 +156,7 @@ func checkDistinct(clients []redis.UniversalClient, nodes []*node) error {
 	for i := range nodes {
 		for j := range i {
 			switch {
-			case clients[i] == clients[j]:
+			case reflect.ValueOf(clients[i]).Comparable() && clients[i] == clients[j]:
 				return fmt.Errorf("nodes %d and %d are the same client; pass each node only once", j, i)
 			case ids[i] != "" && ids[i] == ids[j]:
 				return fmt.Errorf("nodes %d and %d are the same server, with the run_id %s; pass each node only once", j, i, ids[i])
@@ -192,8 +191,8 @@ func (l *Locker) TryAcquire(ctx context.Context, name string, opts ...fencelock.
 
 // checkName refuses names whose lock could be a key that belongs to another lock.
 func (l *Locker) checkName(name string) error {
-	if strings.HasSuffix(l.eng.Key(name), ownSuffix) {
-		return fmt.Errorf("fencelock: the name %.40q is reserved, because fencelock's own keys end with %q; use another name", name, ownSuffix)
+	if key := l.eng.Key(name); redisnode.IsOwnKey(key, stateSuffix) || redisnode.IsOwnKey(key, queueSuffix) {
+		return option.Invalid(fmt.Errorf("fencelock: the name %.40q is reserved for data about another lock; use another name", name))
 	}
 	return nil
 }

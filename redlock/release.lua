@@ -7,47 +7,61 @@
 --       break    the same, but the holder does not know it yet, and its own release must report a loss
 --       refused  the attempt got no majority and returns this node's vote; nobody is woken
 --
--- The answer is "ours" if there is no sign that the attempt had lost the lock. Otherwise it is "taken" if somebody else has
--- it now, or "deleted".
+-- The answer is "ours" if the attempt had the lock with this token until now, or is among the last
+-- that have released it. Otherwise it is "taken" if somebody else has it now, or "deleted". The
+-- counter says nothing about that: the node may have lost the grant in a restart, and accepted a
+-- later one.
 local attempt, last, reason, channel, place = unpack(ARGV)
 local lock = redis.call('GET', KEYS[1])
-local counter, unreleased, lost = unpack(redis.call('HMGET', KEYS[2], 'counter', 'unreleased', 'lost'))
-counter = counter or '0'
+local counter, unreleased, lost, released =
+  unpack(redis.call('HMGET', KEYS[2], 'counter', 'unreleased', 'lost', 'released'))
+counter, released = counter or '0', released or ''
+local id = string.sub(attempt, -ID_LENGTH) .. ' '
 
-local answer, released = 'ours', false
+local deleted = false
 local lastHere = string.match(lock or '', '%d+$')
 -- If the node has accepted the attempt again since this call was made, the lock has a greater token, and it stays. But an
 -- attempt that is over must leave nothing, even if its process has forgotten the last token and names a lower one.
 if lock and string.sub(lock, 1, 33) == attempt .. ':' and (reason == 'release' or tonumber(lastHere) <= tonumber(last)) then
-  redis.call('DEL', KEYS[1])
-  lock, released = false, true
-  -- The two differ if the node only kept the lock for the attempt, see below. Then the release of an earlier holder may
-  -- still come, and must say that this holder had lost the lock.
-  if unreleased == lastHere then redis.call('HSET', KEYS[2], 'unreleased', '') end
-elseif unreleased == last or tonumber(lost or 0) >= tonumber(last) or tonumber(counter) < tonumber(last) then
-  -- The node remembers only the greatest token that was lost. A lower one that is released only now was probably lost, too.
-  answer = lock and 'taken' or 'deleted'
+  redis.call('DEL', KEYS[1]) -- first, because a server at maxmemory allows all writes after this one
+  lock, deleted = false, true
 end
+local answer = lock and 'taken' or 'deleted'
+if deleted and lastHere == last or string.find(released, id, 1, true) then answer = 'ours' end
 
 if tonumber(counter) < tonumber(last) then
   local time = redis.call('TIME')
-  local now, day = time[1] * 1000000 + time[2], 86400000000
-  if tonumber(last) <= math.max(counter, now) + day then -- acquire.lua accepts no more either
-    counter = last
-    redis.call('HSET', KEYS[2], 'counter', counter)
-    redis.call('PEXPIREAT', KEYS[2], string.format('%.0f', math.floor(math.max(counter, now) / 1000) + 691200000)) -- see acquire.lua
+  local now = time[1] * 1000000 + time[2]
+  if tonumber(last) <= math.max(counter, now) + MAX_AHEAD then -- acquire.lua accepts no more either
+    -- A server at maxmemory refuses this, but it also refuses the late copies.
+    local reply = redis.pcall('HSET', KEYS[2], 'counter', last)
+    if type(reply) == 'number' then
+      counter = last
+      redis.call('PEXPIREAT', KEYS[2], string.format('%.0f', math.floor(math.max(counter, now) / 1000) + 691200000)) -- see acquire.lua
+    elseif not string.find(reply.err, 'OOM ', 1, true) then
+      return reply
+    end
   end
 end
 
--- A token above the counter is not noted here. It would make later holders believe that they have lost their locks, too.
+if deleted and counter ~= '0' then -- a hash without a counter would never expire
+  if lastHere == last and reason == 'release' then released = string.sub(id .. released, 1, RELEASED_LENGTH) end
+  -- The two differ if the node only kept the lock for the attempt, see below. Then the release of an earlier holder may
+  -- still come, and must say that this holder had lost the lock.
+  if unreleased == lastHere or not unreleased then unreleased = '' end
+  redis.call('HSET', KEYS[2], 'unreleased', unreleased, 'released', released)
+end
+
+-- See acquire.lua for the field lost. A token above the counter is not noted here. It would make later holders believe
+-- that they have lost their locks, too. At maxmemory, a node that did not have the lock notes nothing.
 if reason == 'break' and tonumber(lost or 0) < tonumber(last) and tonumber(last) <= tonumber(counter) then
-  redis.call('HSET', KEYS[2], 'lost', last)
+  redis.pcall('HSET', KEYS[2], 'lost', last)
 end
 
 if reason == 'refused' then
   -- When the node accepted the attempt, it removed it from the queue. Only the call that deletes the lock puts it back. A
   -- late copy must not, because the attempt may be over by then.
-  if place and released then
+  if place and deleted then
     redis.call('ZADD', KEYS[3], place, attempt .. channel)
     redis.call('PEXPIRE', KEYS[3], 10000)
   end

@@ -2,11 +2,9 @@ package redlock
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	goredis "github.com/redis/go-redis/v9"
-
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
@@ -41,7 +39,7 @@ func (n *node) retry(c pendingCall) {
 
 // retryLoop ends when no call is left, or when ctx ends. While the node does not answer, it sends only one call at a time.
 func (n *node) retryLoop(ctx context.Context) {
-	pause, size := shortestRetry, 1
+	pauses, size := backoff.Backoff{Min: shortestRetry, Max: longestRetry}, 1
 	for ctx.Err() == nil {
 		batch := n.takePending(size)
 		if len(batch) == 0 {
@@ -61,14 +59,15 @@ func (n *node) retryLoop(ctx context.Context) {
 			}
 		}
 		if len(failed) == 0 {
-			pause, size = shortestRetry, retryBatch
+			pauses.Reset()
+			size = retryBatch
 			continue
 		}
 		n.mu.Lock()
 		n.pending = append(n.pending, failed...)
 		n.mu.Unlock()
-		sleep(ctx, pause)
-		pause, size = min(2*pause, longestRetry), 1
+		_ = pauses.Sleep(ctx)
+		size = 1
 	}
 }
 
@@ -93,18 +92,5 @@ func (n *node) takePending(size int) (batch []pendingCall) {
 	return batch
 }
 
-// isWorthRetrying reports whether a call that failed may succeed later. The server's own errors, such as NOPERM, stay the
-// same, and a closed client stays closed.
-func isWorthRetrying(err error) bool {
-	return err != nil && !redisnode.IsAnswer(err) && !errors.Is(err, goredis.ErrClosed)
-}
-
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
+// isWorthRetrying reports whether a call has failed and may succeed later.
+func isWorthRetrying(err error) bool { return err != nil && !redisnode.IsFinal(err) }

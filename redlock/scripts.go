@@ -10,22 +10,22 @@ import (
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
-//go:embed acquire.lua
-var acquireText string
-
-//go:embed renew.lua
-var renewText string
-
-//go:embed keep.lua
-var keepText string
-
-//go:embed release.lua
-var releaseText string
-
-//go:embed status.lua
-var statusText string
-
 var (
+	//go:embed acquire.lua
+	acquireLua string
+	//go:embed renew.lua
+	renewText string
+	//go:embed keep.lua
+	keepLua string
+	//go:embed release.lua
+	releaseLua string
+	//go:embed status.lua
+	statusText string
+
+	acquireText = constants.Replace(acquireLua)
+	keepText    = constants.Replace(keepLua)
+	releaseText = constants.Replace(releaseLua)
+
 	acquireScript = redisnode.NewScript(acquireText)
 	renewScript   = redisnode.NewScript(renewText)
 	keepScript    = redisnode.NewScript(keepText)
@@ -33,12 +33,29 @@ var (
 	statusScript  = redisnode.NewScript(statusText)
 )
 
-// ownSuffix is the end of all keys that are not locks.
-const ownSuffix = ":redlock"
+// A node remembers the last attempts that have released a lock, each by the end of its id and a
+// space, so that it can tell a repeated release from one of a grant that it has lost.
+const (
+	maxReleased = 16
+	idLength    = 12
+)
+
+// constants puts numbers into the scripts.
+var constants = strings.NewReplacer(
+	"MAX_AHEAD", day.String(),
+	"ID_LENGTH", strconv.Itoa(idLength),
+	"RELEASED_LENGTH", strconv.Itoa(maxReleased*(idLength+1)),
+)
+
+// The endings of the keys that are not locks.
+const (
+	stateSuffix = ":state:redlock"
+	queueSuffix = ":queue:redlock"
+)
 
 // keys returns the keys of the scripts: the lock, what a node remembers about it, and the queue.
 func (d *driver) keys(lock string) []string {
-	return []string{lock, redisnode.OwnKey(d.prefix, lock, ":state"+ownSuffix), redisnode.OwnKey(d.prefix, lock, ":queue"+ownSuffix)}
+	return []string{lock, redisnode.OwnKey(d.prefix, lock, stateSuffix), redisnode.OwnKey(d.prefix, lock, queueSuffix)}
 }
 
 func millis(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }

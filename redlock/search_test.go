@@ -17,6 +17,7 @@ import (
 // The driver's own ballots against nodes in memory, over a network that loses, delays, copies and reorders messages, with
 // locks that expire at any moment and clocks that say anything. Each grant must have greater tokens than all grants
 // before the attempt began. Also, once a node has ended an attempt, the attempt must not get the lock there again.
+// And no late return of votes may delete a lock that the attempt counts on, although processes forget their tokens.
 func TestNoOrderOfMessagesBreaksTheTokens(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		t.Run(strconv.Itoa(nodes), func(t *testing.T) {
@@ -41,6 +42,8 @@ func TestSearchFindsBrokenRules(t *testing.T) {
 		"a minority is enough":                    func(w *world) { w.minorityWins = true },
 		"a node forgets a few tokens":             func(w *world) { w.forgets = true },
 		"a release does not say the last token":   func(w *world) { w.releasesWithoutToken = true },
+		"an attempt keeps no floor of its own":    func(w *world) { w.keepsNoFloor = true },
+		"votes are returned before a lower block": func(w *world) { w.returnsBeforeLower = true },
 	}
 	for name, breakRule := range faults {
 		t.Run(name, func(t *testing.T) {
@@ -104,7 +107,7 @@ type world struct {
 	attempts int
 
 	// Faults.
-	addsProposals, minorityWins, forgets, releasesWithoutToken bool
+	addsProposals, minorityWins, forgets, releasesWithoutToken, keepsNoFloor, returnsBeforeLower bool
 }
 
 type grant struct {
@@ -114,22 +117,23 @@ type grant struct {
 
 // simClient is one process, with the parts of the driver that decide.
 type simClient struct {
-	skew    fencelock.Token // of its clock
-	tokens  lastTokens
-	ballot  *ballot // nil while it neither tries nor holds
-	missing int     // answers
-	attempt string
-	known   fencelock.Token
-	holds   bool
+	skew     fencelock.Token // of its clock
+	tokens   lastTokens
+	proposer *proposer // of the attempt
+	ballot   *ballot   // nil while it neither tries nor holds
+	missing  int       // answers
+	attempt  string
+	known    fencelock.Token
+	holds    bool
 }
 
-// message is a proposal, a release, or the answer to a proposal.
+// message is a proposal, a release, a return of votes, or the answer to a proposal.
 type message struct {
-	client, node    int
-	attempt         string
-	block           block
-	release, answer bool
-	vote            vote
+	client, node             int
+	attempt                  string
+	block                    block
+	release, refusal, answer bool
+	vote                     vote
 }
 
 func newWorld(seed uint64, nodes int) *world {
@@ -187,6 +191,9 @@ func (w *world) run() string {
 // act lets a client do something on its own.
 func (w *world) act(i int, now fencelock.Token) string {
 	c := w.clients[i]
+	if w.IntN(6) == 0 { // it has used many other names
+		c.tokens.names = nil
+	}
 	switch {
 	case c.holds: // ends its lease, knowingly or not
 		c.holds = false
@@ -201,7 +208,8 @@ func (w *world) act(i int, now fencelock.Token) string {
 		for _, g := range w.grants {
 			c.known = max(c.known, g.last)
 		}
-		w.propose(i, c.tokens.firstProposal("x", 0, now+c.skew, 1+w.IntN(6)))
+		c.proposer = &proposer{tokens: &c.tokens, key: "x", size: 1 + w.IntN(6)}
+		w.propose(i, c.proposer.first(now+c.skew))
 	case w.IntN(3) == 0: // has waited long enough
 		return w.decide(i, c.ballot.result(0), now)
 	}
@@ -228,6 +236,19 @@ func (w *world) release(i int, now fencelock.Token) {
 	}
 }
 
+// returnVotes gives back the votes of a client's ballot. The attempt goes on.
+func (w *world) returnVotes(i int, roundIsOver bool) {
+	c := w.clients[i]
+	for _, last := range c.proposer.giveBack(c.ballot.block, roundIsOver) {
+		for n := range w.nodes {
+			w.messages = append(w.messages, message{client: i, node: n, attempt: c.attempt, block: block{last: last}, refusal: true})
+		}
+	}
+	if w.keepsNoFloor {
+		c.proposer.floor = 0
+	}
+}
+
 // deliver takes a message, or loses it, or leaves a copy.
 func (w *world) deliver(now fencelock.Token) string {
 	k := w.IntN(len(w.messages))
@@ -241,6 +262,11 @@ func (w *world) deliver(now fencelock.Token) string {
 	}
 	n, c := w.nodes[m.node], w.clients[m.client]
 	switch {
+	case m.refusal:
+		counted := c.ballot != nil && n.attempt == c.attempt && n.block == c.ballot.block
+		if n.release(m.attempt, m.block.last, forRefusal); counted && n.attempt == "" {
+			return fmt.Sprintf("a return of the votes up to %d deletes the later block %d at node %d", m.block.last, n.block, m.node)
+		}
 	case m.release:
 		if n.release(m.attempt, m.block.last, forRelease); n.counter >= m.block.last || w.releasesWithoutToken {
 			w.ended[m.node][m.attempt] = max(w.ended[m.node][m.attempt], m.block.last)
@@ -266,7 +292,7 @@ func (w *world) deliver(now fencelock.Token) string {
 	return ""
 }
 
-// decide does what driver.attempt does with a result.
+// decide does what driver.runRound does with a result.
 func (w *world) decide(i int, r result, now fencelock.Token) (bad string) {
 	c := w.clients[i]
 	b := c.ballot
@@ -274,11 +300,14 @@ func (w *world) decide(i int, r result, now fencelock.Token) (bad string) {
 		r = won
 	}
 	if r == outdated {
-		if next, ok := c.tokens.nextProposal("x", b, 0, now+c.skew, 1+w.IntN(6)); ok {
+		if next, ok := c.proposer.next(b, now+c.skew); ok {
+			if isJump(b.block, next) || w.returnsBeforeLower && next.last < b.last {
+				w.returnVotes(i, false)
+			}
 			w.propose(i, next)
 			return ""
 		}
-		r = refused // as after an error or a split vote, the attempt gives up
+		r = refused
 	}
 	switch r {
 	case undecided:
@@ -295,6 +324,11 @@ func (w *world) decide(i int, r result, now fencelock.Token) (bad string) {
 		}
 		w.grants = append(w.grants, g)
 	default:
+		if w.IntN(2) == 0 { // another round, as after a split vote or in the queue
+			w.returnVotes(i, true)
+			w.propose(i, c.proposer.first(now+c.skew))
+			break
+		}
 		w.release(i, now)
 		c.ballot = nil
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 )
 
 // Tokens are microseconds since 1970. The scripts calculate with them, and Lua's numbers are exact up to maxToken. The
@@ -13,7 +14,7 @@ import (
 const (
 	maxToken = fencelock.Token(1<<53 - 1)
 	minute   = fencelock.Token(time.Minute / time.Microsecond)
-	day      = fencelock.Token(24 * time.Hour / time.Microsecond)
+	day      = fencelock.Token(lease.MaxAhead)
 )
 
 // block is a range of tokens. An attempt proposes it to the nodes, and the holder passes its tokens on one by one.
