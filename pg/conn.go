@@ -236,7 +236,10 @@ func (c *conn) terminate(ctx context.Context) error {
 	pauses := backoff.Backoff{Min: time.Millisecond, Max: 50 * time.Millisecond}
 	for {
 		var alive bool
-		err := c.db.row(ctx, terminateSession, []any{c.pid, c.name}, &alive)
+		// One round trip: on a slow server, a call that needs more might never finish in time.
+		err := c.db.Do(ctx, func(lent pgstore.Conn) error {
+			return pgstore.QueryRow(ctx, lent.Unprepared(), string(terminateSession), []any{c.pid, c.name}, &alive)
+		})
 		if err != nil || !alive {
 			return err
 		}

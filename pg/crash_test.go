@@ -19,12 +19,12 @@ func TestTokensSurviveACrash(t *testing.T) {
 	t.Parallel()
 	server := testserver.StartPostgres(t, "wal_writer_delay=10s") // what is not flushed at commit is lost
 	migrate(t, server)
-	rounds := 3
+	crashes := 3
 	if os.Getenv("FENCELOCK_TEST_SOAK") == "1" {
-		rounds *= 4
+		crashes *= 4
 	}
 	last := map[string]fencelock.Token{}
-	for round := range rounds {
+	for round := range crashes {
 		// A release may be lost with the crash, so a lease has another name each time.
 		kinds := []string{fmt.Sprint("lease", round), "row", "optimistic"}
 		pool := connect(t, server.URL(), param("synchronous_commit", "off"))
@@ -65,6 +65,9 @@ func TestTokensSurviveACrash(t *testing.T) {
 
 // A lagging standby takes over: the counter is lost, the tokens still rise.
 func TestTokensRiseThroughAFailover(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	pair := testserver.PostgresPair(t)
 	migrate(t, pair.Primary)

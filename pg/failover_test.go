@@ -119,10 +119,7 @@ func TestReadOnlyConnectionsAreNotUsedAgain(t *testing.T) {
 // which costs a round trip, too.
 func TestLocksWorkWhenRepliesAreSlow(t *testing.T) {
 	t.Parallel()
-	ttl := 6 * time.Second
-	if !testing.Short() {
-		ttl = 30 * time.Second // the default, with replies that take longer than any fixed timeout
-	}
+	const ttl = 6 * time.Second
 	db := database(t)
 	var all sync.WaitGroup
 	for style := range styles {

@@ -106,6 +106,14 @@ func eventually(t testing.TB, f func() bool, what string) {
 	}
 }
 
+// rounds is how often a test repeats its steps: n times, or a quarter of that with -short.
+func rounds(n int) int {
+	if testing.Short() {
+		return n / 4
+	}
+	return n
+}
+
 // open returns a Locker of leases that is closed with the test.
 func open(t testing.TB, pool *pgxpool.Pool, opts ...fencelock.Option) *pg.Locker {
 	t.Helper()

@@ -218,10 +218,14 @@ const (
 
 // unlock ends the transaction of a row lock, and runs one of the statements above.
 func (s *lockSession) unlock(ctx context.Context, statement pgstore.Statement, lock ...any) (had bool, err error) {
-	if err = rollback(ctx, s.c); err != nil {
-		return false, err
+	var q pgstore.Querier = s.conn
+	if s.c.PgConn().TxStatus() != 'I' {
+		if err = rollback(ctx, s.c); err != nil {
+			return false, err
+		}
+		q = unprepared{s.c} // a third round trip could make the release time out on a slow server
 	}
-	err = pgstore.QueryRow(ctx, s.conn, string(statement), append([]any{s.name}, lock...), &had, nil)
+	err = pgstore.QueryRow(ctx, q, string(statement), append([]any{s.name}, lock...), &had, nil)
 	if errors.Is(err, pgstore.ErrNoRows) {
 		err = errTransactionPooling
 	}

@@ -166,6 +166,9 @@ func TestHoldIsRenewedAndReleasedWhileThePoolIsUsedUp(t *testing.T) {
 }
 
 func TestDefaultIsolationOfTheDatabaseDoesNotMatter(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it; TestContentionLosesNoUpdate is the sample")
+	}
 	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		for _, level := range []string{"repeatable read", "serializable"} {
@@ -359,7 +362,7 @@ func TestPrunedRowIsMadeAgain(t *testing.T) {
 	for range 4 {
 		l := locker(t, "row", connect(t, db.URL()), fencelock.Passes(0))
 		all.Go(func() {
-			for range 50 {
+			for range rounds(50) {
 				lock, err := l.Acquire(long(t), "a")
 				if err != nil {
 					t.Error(err)

@@ -51,7 +51,7 @@ func TestNothingIsKeptWhenSlicesEnd(t *testing.T) {
 		for range 6 {
 			l := pg.WithSlice(locker(t, style, connect(t, db.URL()), fencelock.Passes(0)), 5*time.Millisecond)
 			all.Go(func() {
-				for range 20 {
+				for range rounds(20) {
 					lock, err := l.Acquire(long(t), "a")
 					if err != nil {
 						t.Error(err)

@@ -46,9 +46,9 @@ func TestTokensRiseThroughCrashesAlthoughTheClockGoesBack(t *testing.T) {
 	t.Parallel()
 	server := testserver.StartPostgres(t, "fsync=on", "wal_writer_delay=10s") // so only a synchronous commit writes to the disk
 	migrate(t, server)
-	rounds, names := 25, 10
+	crashes, names := 25, 10
 	if testing.Short() {
-		rounds = 4
+		crashes = 4
 	}
 	var mu sync.Mutex
 	last := map[string]fencelock.Token{}
@@ -73,7 +73,7 @@ func TestTokensRiseThroughCrashesAlthoughTheClockGoesBack(t *testing.T) {
 	}
 	all := issuers(t, server.URL())
 	forgotten := 0
-	for round := range rounds {
+	for round := range crashes {
 		ctx, cancel := context.WithCancel(long(t))
 		var working sync.WaitGroup
 		for kind, next := range all {
@@ -105,11 +105,14 @@ func TestTokensRiseThroughCrashesAlthoughTheClockGoesBack(t *testing.T) {
 		}
 	}
 	require.Positive(t, forgotten, "the crashes have tested something")
-	t.Logf("%d counters went back in %d crashes, and no token did", forgotten, rounds)
+	t.Logf("%d counters went back in %d crashes, and no token did", forgotten, crashes)
 }
 
 // The synchronous standby knows the bound, but neither the last counters nor the time.
 func TestTokensRiseThroughAFailoverToASynchronousStandby(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	pair := testserver.PostgresPair(t, "synchronous_standby_names=*")
 	migrate(t, pair.Primary)

@@ -170,8 +170,7 @@ func TestTxLockLeavesTheSettingsOfTheTransactionAlone(t *testing.T) {
 // In transaction mode, with a pool that prepares statements.
 func TestTxLockThroughPgBouncer(t *testing.T) {
 	t.Parallel()
-	server := testserver.StartPostgres(t)
-	migrate(t, server)
+	server := database(t)
 	pool := connect(t, testserver.PgBouncer(t, server, "default_pool_size=3").URL(), noCancel)
 	account, workers := 0, make(chan error)
 	for range 8 {
@@ -201,7 +200,7 @@ func TestTxLockThroughPgBouncer(t *testing.T) {
 		require.NoError(t, <-workers)
 	}
 	require.Equal(t, 80, account)
-	require.Empty(t, server.Strings("SELECT pid FROM pg_locks WHERE locktype = 'advisory'"))
+	require.Empty(t, server.Strings("SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"))
 }
 
 func TestTxLockRefusesWhatItCannotDo(t *testing.T) {

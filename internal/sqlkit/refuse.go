@@ -8,10 +8,6 @@ import (
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
-// Day is how far a token may be ahead of the server, in microseconds. Otherwise one client with a wrong clock could spoil a name
-// for everybody.
-const Day = lease.MaxAhead
-
 // Ahead is the error for a MinToken that is more than a day ahead of the server. now is the server's clock or counter, whichever is
 // greater.
 func Ahead(min fencelock.Token, now int64) error {
@@ -29,7 +25,7 @@ func Exhausted(min fencelock.Token) error {
 func CheckMin(min fencelock.Token, counter, now, last int64) error {
 	most := max(counter, now)
 	switch {
-	case int64(min)-Day > most:
+	case int64(min)-lease.MaxAhead > most:
 		return Ahead(min, most)
 	case max(most, int64(min)) >= last-1:
 		return Exhausted(min)
