@@ -28,36 +28,34 @@ func TestGoalsNameWhatExists(t *testing.T) {
 		if !slices.Contains(names(), g.workload) {
 			t.Errorf("no workload %q", g.workload)
 		}
-		for _, who := range []string{g.ours, g.peer} {
-			if who != "" && !slices.ContainsFunc(contenders, func(c contender) bool { return c.who == who || c.kind == who }) {
-				t.Errorf("no contender %q", who)
+		for _, who := range []string{g.ours, g.against} {
+			isContender := slices.ContainsFunc(contenders, func(c contender) bool { return c.who == who })
+			if !isContender && who != bestPeer && !slices.Contains(names(), who) {
+				t.Errorf("no contender or workload %q", who)
 			}
 		}
 	}
 }
 
-func TestRatios(t *testing.T) {
-	rows := []row{
+func TestGoalsFindWhatTheyAreAgainst(t *testing.T) {
+	got := compare([]row{
+		{Workload: "solo", Who: "fencelock/pg.NewLease", kind: "pg", Locks: 100},
+		{Workload: "new", Who: "fencelock/pg.NewLease", kind: "pg", Locks: 50},
 		{Workload: "solo", Who: "fencelock/redis", kind: "redis", Locks: 90},
-		{Workload: "solo", Who: floorName, kind: "redis", peer: true, Locks: 100},
-		{Workload: "solo", Who: "redislock", kind: "redis", peer: true, Locks: 50},
-		{Workload: "solo", Who: "redsync", kind: "redis", peer: true, Locks: 80},
+		{Workload: "solo", Who: "redislock", kind: "redis", peer: true, Locks: 100},
+		{Workload: "new-remote", Who: "fencelock/redis", kind: "redis", Locks: 40},
+		{Workload: "new-remote", Who: floorName, kind: "redis", peer: true, Locks: 100},
+		{Workload: "new-remote", Who: "redislock", kind: "redis", peer: true, Locks: 50},
+		{Workload: "new-remote", Who: "redsync", kind: "redis", peer: true, Locks: 80},
+		{Workload: "new-remote", Who: byHand, kind: "pg", peer: true, Locks: 200},
+	})
+	want := []ratio{
+		{"new", "fencelock/pg.NewLease", "its own solo", "locks/s", 0.5, 0.85, 0},
+		{"solo", "fencelock/redis", "redislock", "locks/s", 0.9, 0.87, 0},
+		{"new-remote", "fencelock/redis", "redsync", "locks/s", 0.5, 0.9, 0},
 	}
-	got := compare(rows)
-	if len(got) != 2 || got[0].Ratio != 0.9 || got[0].met() || got[1].Peer != "redsync" || got[1].Ratio != 90.0/80 || !got[1].met() {
-		t.Errorf("%+v", got)
-	}
-}
-
-func TestTheBestPeerIsBestInTheFigure(t *testing.T) {
-	rows := []row{
-		{Workload: "hot", Who: "fencelock/redlock-5", kind: "redlock-5", Locks: 500, P99: 10},
-		{Workload: "hot", Who: "quick", kind: "redlock-5", peer: true, Locks: 5, P99: 1000},
-		{Workload: "hot", Who: "even", kind: "redlock-5", peer: true, Locks: 4, P99: 500},
-	}
-	got := compare(rows)
-	if len(got) != 2 || got[0].Peer != "quick" || got[0].Ratio != 100 || got[1].Peer != "even" || got[1].Ratio != 0.02 {
-		t.Errorf("%+v", got)
+	if !slices.Equal(got, want) || got[0].met() || !got[1].met() {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
@@ -99,7 +97,7 @@ func TestARunPrintsRows(t *testing.T) {
 		t.Skip("starts servers")
 	}
 	var out bytes.Buffer
-	if err := bench(t.Context(), []string{"-only", "solo,hot", "-who", "redis", "-rounds", "1", "-d", "200ms", "-json"}, &out); err != nil {
+	if err := bench(t.Context(), []string{"-only", "new-remote,hot", "-who", "redis", "-rounds", "1", "-d", "200ms", "-json"}, &out); err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Contains(out.Bytes(), []byte(`"workload":"hot","who":"fencelock/redis"`)) {

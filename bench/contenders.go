@@ -38,16 +38,54 @@ type machine struct {
 	testserver.Machine
 	mu      sync.Mutex
 	started map[string]server
+	used    map[string]int // how many names useNames has locked, by contender
 }
 
 // server is where the contenders of a kind lock.
 type server struct {
-	addrs    []string
+	hosts    []string                  // host:port of each node
+	address  func(host string) string  // what a client needs to reach a host, if it is more than that
+	cpu      func() time.Duration      // spent by all nodes so far; nil if unknown
 	commands func(names ...string) int // of that name, executed so far; nil if unknown
 	missing  error                     // why it could not be started
 }
 
-func newMachine() *machine { return &machine{started: make(map[string]server)} }
+// addrs returns what the clients of s connect to.
+func (s server) addrs() (addrs []string) {
+	for _, host := range s.hosts {
+		if s.address != nil {
+			host = s.address(host)
+		}
+		addrs = append(addrs, host)
+	}
+	return addrs
+}
+
+// roundTrip is what the proxy of a remote workload adds to each round trip.
+const roundTrip = time.Millisecond
+
+// remote returns s as seen through proxies that delay its replies, and a function that closes them.
+func (m *machine) remote(s server) (remote server, stop func(), err error) {
+	var proxies []*testserver.Proxy
+	remote = s
+	remote.hosts = nil
+	err = m.Try(func() {
+		for _, host := range s.hosts {
+			p := testserver.NewProxy(m, host)
+			p.Delay(testserver.ToClient, roundTrip, 0)
+			proxies, remote.hosts = append(proxies, p), append(remote.hosts, p.Addr())
+		}
+	})
+	return remote, func() {
+		for _, p := range proxies {
+			p.Close()
+		}
+	}, err
+}
+
+func newMachine() *machine {
+	return &machine{started: make(map[string]server), used: make(map[string]int)}
+}
 
 var starters = map[string]func(m *machine) server{}
 

@@ -14,7 +14,7 @@ import (
 func init() {
 	starters["etcd"] = func(m *machine) server {
 		s := testserver.StartEtcd(m, "--unsafe-no-fsync=false") // as users run it
-		return server{addrs: []string{s.Addr()}}
+		return server{hosts: []string{s.Addr()}}
 	}
 	register(
 		contender{who: "fencelock/etcd", kind: "etcd", open: ourEtcd},

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -12,42 +14,24 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// holding is the mode of a worker that takes many locks, holds them, and tells
-// what that costs.
-const (
-	holding = "hold"
-	held    = 10_000
-	heldTTL = 10 * time.Second
-)
+const heldTTL = 30 * time.Second
 
 // holdMany takes the locks. What it returns observes them being held, for whole
 // TTLs: each is renewed three times in one, and all at nearly the same time.
 func (o order) holdMany(l ours) (observe func() report, err error) {
-	ctx := context.Background()
-	var next atomic.Int64
-	var failure atomic.Pointer[error]
-	locks := make([]fencelock.Lock, held)
-	var all sync.WaitGroup
-	for range o.Goroutines {
-		all.Go(func() {
-			for i := next.Add(1) - 1; i < held; i = next.Add(1) - 1 {
-				lock, err := l.l.Acquire(ctx, fmt.Sprint(o.Name, "/", i), fencelock.TTL(heldTTL))
-				if err != nil {
-					failure.Store(&err)
-					return
-				}
-				locks[i] = lock
-			}
-		})
+	locks, began := make([]fencelock.Lock, o.Held), time.Now()
+	err = inParallel(o.Goroutines, o.Held, func(i int) (err error) {
+		locks[i], err = l.l.Acquire(context.Background(), fmt.Sprint(o.Name, "/", i), fencelock.TTL(heldTTL))
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
-	all.Wait()
-	if err := failure.Load(); err != nil {
-		return nil, *err
-	}
+	took := time.Since(began)
 	return func() report {
 		before, lasts := usage(), (o.Lasts + heldTTL - 1).Truncate(heldTTL)
 		time.Sleep(lasts)
-		r := report{CPU: usage() - before, Lasted: lasts, Locks: held, Routines: runtime.NumGoroutine()}
+		r := report{CPU: usage() - before, Lasted: lasts, Locks: o.Held, Took: took, Routines: runtime.NumGoroutine()}
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
@@ -59,6 +43,38 @@ func (o order) holdMany(l ours) (observe func() report, err error) {
 		}
 		return r
 	}, nil
+}
+
+// useNames has c lock new names on s until it has used n of them.
+func (m *machine) useNames(ctx context.Context, s server, c contender, n int) error {
+	used := m.used[c.who]
+	if used >= n {
+		return nil
+	}
+	l, err := c.open(s.addrs())
+	if err != nil {
+		return err
+	}
+	m.used[c.who] = n
+	return errors.Join(inParallel(64, n-used, func(i int) error {
+		return cmp.Or(ctx.Err(), once(l, fmt.Sprint("used/", used+i)))
+	}), l.Close())
+}
+
+// inParallel calls f for each number below n, from several goroutines. Each stops at its first error.
+func inParallel(goroutines, n int, f func(i int) error) error {
+	var next atomic.Int64
+	errs := make([]error, goroutines)
+	var all sync.WaitGroup
+	for g := range errs {
+		all.Go(func() {
+			for i := int(next.Add(1)) - 1; i < n && errs[g] == nil; i = int(next.Add(1)) - 1 {
+				errs[g] = f(i)
+			}
+		})
+	}
+	all.Wait()
+	return cmp.Or(errs...)
 }
 
 // usage is the CPU time that this process has taken so far.

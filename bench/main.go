@@ -2,7 +2,7 @@
 // same servers, by turns, so that what else the machine does falls on all of
 // them. It starts the servers whose programs it finds.
 //
-//	go -C bench run . [-only solo,hot] [-who redis] [-rounds 3] [-d 2s] [-json] [-plot curves.svg] [-profiles dir]
+//	go -C bench run . [-only solo,hot] [-who redis] [-rounds 5] [-d 2s] [-json] [-plot curves.svg] [-profiles dir]
 package main
 
 import (
@@ -48,9 +48,9 @@ func exit(err error) {
 
 func bench(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	only := flags.String("only", "", "comma-separated `workloads`: "+strings.Join(names(), ", ")+"; all by default")
-	who := flags.String("who", "", "comma-separated beginnings of the `kinds` of servers: redis, redlock, pg, etcd, zk; all by default")
-	rounds := flags.Int("rounds", 3, "how often each is run; medians are printed")
+	only := flags.String("only", "", "comma-separated `workloads`: "+strings.Join(names(), ", ")+"; by default all but hold, hold100k, used100k and used1m, which take minutes")
+	who := flags.String("who", "", "comma-separated beginnings of the `kinds` of servers: redis, redlock, pg, mysql, etcd, zk; all by default")
+	rounds := flags.Int("rounds", 5, "how often each is run; medians are printed")
 	lasts := flags.Duration("d", 2*time.Second, "how long a run lasts")
 	asJSON := flags.Bool("json", false, "print one JSON object a line")
 	plot := flags.String("plot", "", "write the distribution of waits as SVG to this `file`")
@@ -100,7 +100,7 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 // choose returns the workloads of a comma-separated list.
 func choose(list string) (chosen []workload, err error) {
 	if list == "" {
-		return workloads, nil
+		return slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool { return w.slow }), nil
 	}
 	for name := range strings.SplitSeq(list, ",") {
 		i := slices.IndexFunc(workloads, func(w workload) bool { return w.name == name })
@@ -122,19 +122,19 @@ func names() (names []string) {
 // field returns those contenders that can do w.
 func field(all []contender, w workload) []contender {
 	return slices.DeleteFunc(all, func(c contender) bool {
-		return w.ours && c.peer || w.contended() && c.floor || len(w.kinds) > 0 && !slices.Contains(w.kinds, c.kind)
+		return len(w.who) > 0 && !slices.Contains(w.who, c.who) || w.contended() && c.floor || len(w.kinds) > 0 && !slices.Contains(w.kinds, c.kind)
 	})
 }
 
 func printRows(out io.Writer, w workload, rows []row) {
-	fmt.Fprintf(out, "\n%s: %s\n%-34s %10s %9s %9s %9s %9s %9s %7s %7s %6s\n", w.name, w.what,
-		"", "locks/s", "p50 ms", "p95 ms", "p99 ms", "max ms", "time-outs", "cmds", "cpu us", "fair")
+	fmt.Fprintf(out, "\n%s: %s\n%-34s %10s %9s %9s %9s %9s %9s %7s %7s %9s %6s\n", w.name, w.what,
+		"", "locks/s", "p50 ms", "p95 ms", "p99 ms", "max ms", "time-outs", "cmds", "cpu us", "server us", "fair")
 	slices.SortStableFunc(rows, func(a, b row) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(b.Locks, a.Locks))
 	})
 	for _, r := range rows {
-		fmt.Fprintf(out, "%-34s %10.0f %9.2f %9.2f %9.2f %9.2f %9d %7.1f %7.0f %6.2f", r.Who, r.Locks,
-			r.P50/1000, r.P95/1000, r.P99/1000, r.Max/1000, r.Timeouts, r.Commands, r.Spent, r.Unfair)
+		fmt.Fprintf(out, "%-34s %10.0f %9.2f %9.2f %9.2f %9.2f %9d %7.1f %7.0f %9.0f %6.2f", r.Who, r.Locks,
+			r.P50/1000, r.P95/1000, r.P99/1000, r.Max/1000, r.Timeouts, r.Commands, r.Spent, r.Server, r.Unfair)
 		if r.Extra != "" {
 			fmt.Fprintf(out, "  %s", r.Extra)
 		}
@@ -143,7 +143,7 @@ func printRows(out io.Writer, w workload, rows []row) {
 }
 
 func printRatios(out io.Writer, ratios []ratio) {
-	fmt.Fprintf(out, "\n%-78s %9s %9s\n", "", "measured", "wanted")
+	fmt.Fprintf(out, "\n%-90s %9s %9s\n", "", "measured", "wanted")
 	for _, r := range ratios {
 		what, verdict := fmt.Sprintf("%s: %s, %s", r.Workload, r.Ours, r.Figure), ""
 		if r.Peer != "" {
@@ -152,6 +152,6 @@ func printRatios(out io.Writer, ratios []ratio) {
 		if !r.met() {
 			verdict = "  MISSED"
 		}
-		fmt.Fprintf(out, "%-78s %9.2f %9s%s\n", what, r.Ratio, r.wanted(), verdict)
+		fmt.Fprintf(out, "%-90s %9.2f %9s%s\n", what, r.Ratio, r.wanted(), verdict)
 	}
 }

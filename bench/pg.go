@@ -14,13 +14,16 @@ import (
 func init() {
 	starters["pg"] = func(m *machine) server {
 		s := testserver.StartPostgres(m, "max_connections=400", "fsync=on") // as users run it
-		return server{addrs: []string{s.URL()}}
+		s.Exec(createLeaseTable)
+		s.Exec("GRANT ALL ON leases TO PUBLIC")
+		return server{hosts: []string{s.Addr()}, address: s.Via}
 	}
 	register(
 		contender{who: "fencelock/pg.NewAdvisory", kind: "pg", open: ourPG(pg.NewAdvisory)},
 		contender{who: "fencelock/pg.NewRow", kind: "pg", open: ourPG(pg.NewRow)},
 		contender{who: "fencelock/pg.NewLease", kind: "pg", open: ourPG(pg.NewLease)},
 		contender{who: "pg session advisory lock", kind: "pg", peer: true, open: openAdvisory},
+		contender{who: leaseTableName, kind: "pg", peer: true, open: openLeaseTable},
 	)
 }
 

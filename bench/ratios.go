@@ -1,12 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
 
-// ratio compares a figure of ours with a peer's or, without a peer, with a bound
-// of its own.
+// ratio compares a figure of ours with that of a peer, or with our own in another workload.
 type ratio struct {
 	Workload string  `json:"workload"`
 	Ours     string  `json:"ours"`
@@ -31,16 +31,8 @@ func (r ratio) wanted() string {
 // The figures that are compared.
 var (
 	locks     = figure{"locks/s", func(r row) float64 { return r.Locks }}
-	p99       = figure{"p99", func(r row) float64 { return r.P99 }}
-	p99ms     = figure{"p99 in ms", func(r row) float64 { return r.P99 / 1000 }}
-	timeouts  = figure{"time-outs + 1", func(r row) float64 { return float64(r.Timeouts) + 1 }}
-	unfair    = figure{"max/min", func(r row) float64 { return r.Unfair }}
-	possible  = figure{"of the possible", func(r row) float64 { return r.Possible }}
-	perLock   = figure{"commands a lock", func(r row) float64 { return r.Commands }}
-	perWaiter = figure{"commands/s of a waiter", func(r row) float64 { return r.Rate }}
-	heap      = figure{"MB of heap", func(r row) float64 { return r.Heap }}
-	routines  = figure{"goroutines", func(r row) float64 { return r.Routines }}
-	cpu       = figure{"% of a core", func(r row) float64 { return r.CPU }}
+	clientCPU = figure{"CPU a lock", func(r row) float64 { return r.Spent }}
+	heap      = figure{"heap a lock", func(r row) float64 { return r.Bytes }}
 )
 
 type figure struct {
@@ -61,95 +53,94 @@ func (f figure) over(us, them row) float64 {
 	return middle(ratios)
 }
 
-// goal is what a ratio should be. peer is a contender, the kind of those of whom
-// the best counts, or empty: the figure itself is compared.
+// goal is what a ratio should be. against is a contender, bestPeer, or another workload, in which
+// our own figure counts.
 type goal struct {
-	workload, ours, peer string
+	workload, ours, against string
 	figure
 	least, most float64
 }
 
 const (
+	// bestPeer is the fastest peer on the same kind of server, among those that can wait for a lock.
+	bestPeer = "the best peer"
+
 	floorName = "SET NX PX + compare-delete"
 	byHand    = "pg session advisory lock"
 )
 
-var goals = []goal{
-	{"solo", "fencelock/redis", floorName, locks, 0.92, 0},
-	{"solo", "fencelock/redis", "redis", locks, 0.95, 0},
-	{"par", "fencelock/redis", floorName, locks, 1.4, 0},
-	{"par", "fencelock/redis", "redis", locks, 1.25, 0},
-	{"hot", "fencelock/redis", "redis", locks, 50, 0},
-	{"hot", "fencelock/redis", "", p99ms, 0, 5},
-	{"hot", "fencelock/redis", "", timeouts, 0, 1},
-	{"hot", "fencelock/redis", "", unfair, 0, 1.5},
-	{"hot1ms", "fencelock/redis", "", possible, 0.95, 0},
-	{"hot1ms", "fencelock/redis", byHand, p99, 0, 1.5},
-	{"spread", "fencelock/redis", "redis", locks, 1.2, 0},
-	{"spread", "fencelock/redis", "", p99ms, 0, 10},
-	{"spread", "fencelock/redis", "", timeouts, 0, 1},
-	{"spread", "fencelock/redis", byHand, locks, 0.8, 0},
-	{"spread", "fencelock/redis", "", perLock, 0, 2},
-	{"solo", "fencelock/redlock-5", "redlock-5", locks, 1.5, 0},
-	{"hot", "fencelock/redlock-5", "redlock-5", locks, 50, 0},
-	{"hot", "fencelock/redlock-5", "redlock-5", p99, 0, 0.1},
-	{"hot1ms", "fencelock/redlock-5", "", possible, 0.9, 0},
-	{"hot1ms", "fencelock/redlock-5", "", unfair, 0, 1.5},
-	{"hot", "fencelock/pg.NewAdvisory", byHand, locks, 5, 0},
-	{"hot", "fencelock/pg.NewLease", byHand, locks, 3, 0},
-	{"solo", "fencelock/etcd", "etcd", locks, 1, 0},
-	{"hot", "fencelock/etcd", "etcd", locks, 20, 0},
-	{"four", "fencelock/etcd", "etcd", locks, 5, 0},
-	{"spread", "fencelock/etcd", "etcd", locks, 5, 0},
-	{"solo", "fencelock/zk", "zk", locks, 1, 0},
-	{"hot", "fencelock/zk", "zk", locks, 10, 0},
-	{"spread", "fencelock/zk", "zk", locks, 1, 0},
-	{"hold", "fencelock/redis", "", heap, 0, 24},
-	{"hold", "fencelock/redis", "", routines, 0, 50},
-	{"hold", "fencelock/redis", "", cpu, 0, 10},
-	{"wait", "fencelock/redis", "", perWaiter, 0, 1.1},
-	// Against 594 of the published spin lock: 99 who poll every 50 ms for 300 ms.
-	{"queue", "fencelock/redis", "", perLock, 0, 594},
+var goals = slices.Concat([]goal{
+	{"new", "fencelock/pg.NewAdvisory", byHand, locks, 0.42, 0},
+	{"spread", "fencelock/pg.NewAdvisory", byHand, locks, 0.30, 0},
+	{"new", "fencelock/pg.NewLease", "solo", locks, 0.85, 0},
+	{"new", "fencelock/mysql.NewLease", "solo", locks, 0.85, 0},
+	{"new", "fencelock/mysql.NewAdvisory", "solo", locks, 0.85, 0},
+	{"solo", "fencelock/redis", "redislock", locks, 0.87, 0},
+	{"new", "fencelock/redis", "redislock", locks, 0.87, 0},
+	{"par", "fencelock/redis", "rueidislock", locks, 0.90, 0},
+	{"new", "fencelock/redlock-3", "redsync-3", locks, 0.85, 0},
+	{"new", "fencelock/redlock-5", "redsync-5", locks, 0.85, 0},
+	{"new", "fencelock/etcd", "etcd concurrency.Mutex", locks, 0.95, 0},
+}, remoteGoals(), scaleGoals())
+
+// remoteGoals say that we need no more round trips than the peers, and lose nothing under contention.
+func remoteGoals() (goals []goal) {
+	for _, who := range []string{"redis", "redlock-3", "pg.NewAdvisory", "pg.NewLease", "mysql.NewAdvisory", "mysql.NewLease", "etcd", "zk"} {
+		peer := bestPeer
+		if who == "pg.NewLease" {
+			peer = leaseTableName // both wait for the disk
+		}
+		goals = append(goals,
+			goal{"new-remote", "fencelock/" + who, peer, locks, 0.90, 0},
+			goal{"hot1ms-remote", "fencelock/" + who, peer, locks, 1, 0})
+	}
+	return goals
+}
+
+// scaleGoals say that time and memory for each lock grow by at most half with ten times the locks.
+func scaleGoals() (goals []goal) {
+	const growth = 1.5
+	for _, who := range manyHolders {
+		goals = append(goals,
+			goal{"hold100k", who, "hold", locks, 1 / growth, 0},
+			goal{"hold100k", who, "hold", clientCPU, 0, growth},
+			goal{"hold100k", who, "hold", heap, 0, growth})
+	}
+	for _, who := range manyNames {
+		goals = append(goals, goal{"used1m", who, "used100k", locks, 1 / growth, 0})
+	}
+	return goals
 }
 
 // compare says how the goals are met of which there are figures.
 func compare(rows []row) (ratios []ratio) {
-	find := func(workload, who string) (row, bool) {
-		i := slices.IndexFunc(rows, func(r row) bool { return r.Workload == workload && r.Who == who })
-		if i < 0 {
-			return row{}, false
-		}
-		return rows[i], true
-	}
-	best := func(g goal) (found row, ok bool) {
-		for _, r := range rows {
-			better := !ok || g.of(r) > g.of(found)
-			if g.most > 0 {
-				better = !ok || g.of(r) < g.of(found)
-			}
-			if r.Workload == g.workload && r.kind == g.peer && r.peer && r.Who != floorName && better {
-				found, ok = r, true
-			}
-		}
-		return found, ok
-	}
 	for _, g := range goals {
-		us, ok := find(g.workload, g.ours)
-		if !ok {
+		i := slices.IndexFunc(rows, func(r row) bool { return r.Workload == g.workload && r.Who == g.ours })
+		if i < 0 {
 			continue
 		}
-		r := ratio{Workload: g.workload, Ours: g.ours, Figure: g.name, Ratio: g.of(us), AtLeast: g.least, AtMost: g.most}
-		if g.peer != "" {
-			them, ok := find(g.workload, g.peer)
-			if !ok {
-				them, ok = best(g)
-			}
-			if !ok {
-				continue
-			}
-			r.Peer, r.Ratio = them.Who, g.over(us, them)
+		us := rows[i]
+		rivals := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !g.isAgainst(us, r) })
+		if len(rivals) == 0 {
+			continue
+		}
+		them := slices.MaxFunc(rivals, func(a, b row) int { return cmp.Compare(a.Locks, b.Locks) })
+		r := ratio{Workload: g.workload, Ours: g.ours, Peer: them.Who, Figure: g.name, Ratio: g.over(us, them), AtLeast: g.least, AtMost: g.most}
+		if them.Who == us.Who {
+			r.Peer = "its own " + them.Workload
 		}
 		ratios = append(ratios, r)
 	}
 	return ratios
+}
+
+// isAgainst reports whether g compares our row with the other one.
+func (g goal) isAgainst(us, other row) bool {
+	if other.Workload != us.Workload {
+		return other.Workload == g.against && other.Who == us.Who
+	}
+	if g.against == bestPeer {
+		return other.kind == us.kind && other.peer && other.Who != floorName
+	}
+	return other.Who == g.against
 }

@@ -29,13 +29,19 @@ func init() {
 			for range nodes {
 				n := testserver.StartRedis(m)
 				started = append(started, n)
-				s.addrs = append(s.addrs, n.Addr())
+				s.hosts = append(s.hosts, n.Addr())
 			}
 			s.commands = func(names ...string) (n int) {
 				for _, node := range started {
 					n += node.Calls(names...)
 				}
 				return n
+			}
+			s.cpu = func() (total time.Duration) {
+				for _, node := range started {
+					total += redisCPU(node)
+				}
+				return total
 			}
 			return s
 		}
@@ -57,6 +63,16 @@ func init() {
 		contender{who: "redsync-5", kind: "redlock-5", peer: true, sets: true, open: openRedsync()},
 		contender{who: "redsync-5, retry 1 ms", kind: "redlock-5", peer: true, sets: true, open: openRedsync(redsync.WithRetryDelay(time.Millisecond))},
 	)
+}
+
+// redisCPU returns the CPU time that a server has taken so far.
+func redisCPU(node *testserver.Redis) (total time.Duration) {
+	info := node.Info("cpu")
+	for _, field := range []string{"used_cpu_sys", "used_cpu_user"} {
+		d, _ := time.ParseDuration(info[field] + "s") // a missing field counts as 0, which means unknown
+		total += d
+	}
+	return total
 }
 
 func dial(addr string) *goredis.Client { return goredis.NewClient(&goredis.Options{Addr: addr}) }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime/pprof"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -27,7 +28,8 @@ type order struct {
 	Lasts      time.Duration
 	Patience   time.Duration // how long an acquisition may take
 	Name       string
-	Mode       string // "" or holding
+	Fresh      bool   // every lock has a new name
+	Held       int    // hold this many locks instead of locking again and again
 	Profile    string // where to write one of the CPU, if anywhere
 }
 
@@ -44,6 +46,7 @@ type report struct {
 	CPU      time.Duration
 	Heap     float64 // in MB; these if they hold
 	Routines int
+	Took     time.Duration // to acquire them all
 }
 
 // work is the main function of a worker process. It says when it is ready, and
@@ -64,7 +67,7 @@ func work(spec string, in io.Reader, out io.Writer) error {
 	}
 	o.warmUp(lockers)
 	var begin func() report
-	if o.Mode == holding {
+	if o.Held > 0 {
 		var err error
 		if begin, err = o.holdMany(lockers[0].(ours)); err != nil {
 			return err
@@ -158,7 +161,10 @@ func once(l locker, name string) error {
 func (o order) contend(l locker, name string, end time.Time) report {
 	r := report{Waits: make(histogram)}
 	ctx := context.Background()
-	for start := time.Now(); start.Before(end); start = time.Now() {
+	for n, stem, start := 0, name+"/", time.Now(); start.Before(end); n, start = n+1, time.Now() {
+		if o.Fresh {
+			name = stem + strconv.Itoa(n)
+		}
 		bounded, cancel := context.WithTimeout(ctx, o.Patience)
 		unlock, err := l.Lock(bounded, name)
 		cancel()

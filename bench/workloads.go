@@ -19,22 +19,38 @@ type workload struct {
 	lockers    bool // and a client and a Locker, as if it were a process
 	hold       time.Duration
 	whole      bool     // a hold lasts to the end of the run, and so do the waits
-	ours       bool     // not for the peers
 	kinds      []string // of servers; all by default
-	mode       string   // of the workers; see order
+	fresh      bool     // every lock has a name that was never used
+	remote     bool     // a round trip takes about 1 ms
+	held       int      // the process holds this many locks, and does nothing else
+	used       int      // the server has seen this many names before
+	who        []string // the only contenders; all by default
+	slow       bool     // it takes minutes, so it runs only if -only names it
 }
 
 var workloads = []workload{
 	{name: "solo", what: "one goroutine, nobody else wants the lock", processes: 1, goroutines: 1, own: true},
 	{name: "par", what: "64 goroutines, a lock each", processes: 1, goroutines: 64, own: true},
+	{name: "new", what: "one goroutine, every lock on a new name", processes: 1, goroutines: 1, own: true, fresh: true},
+	{name: "new64", what: "64 goroutines, every lock on a new name", processes: 1, goroutines: 64, own: true, fresh: true},
+	{name: "new-remote", what: "as new, with a round trip of 1 ms", processes: 1, goroutines: 1, own: true, fresh: true, remote: true},
 	{name: "hot", what: "4 processes of 10 goroutines want one lock and hold it for no time", processes: 4, goroutines: 10},
 	{name: "hot1ms", what: "4 processes of 10 goroutines want one lock and hold it for 1 ms", processes: 4, goroutines: 10, hold: time.Millisecond},
+	{name: "hot1ms-remote", what: "as hot1ms, with a round trip of 1 ms", processes: 4, goroutines: 10, hold: time.Millisecond, remote: true},
 	{name: "four", what: "4 processes of one goroutine want one lock and hold it for no time", processes: 4, goroutines: 1},
 	{name: "spread", what: "20 processes of one goroutine want one lock and hold it for no time", processes: 20, goroutines: 1},
-	{name: "hold", what: "one process holds 10,000 locks with a TTL of 10 s", processes: 1, goroutines: 64, ours: true, kinds: []string{"redis"}, mode: holding},
+	{name: "hold", what: "one process holds 10,000 locks with a TTL of 30 s", processes: 1, goroutines: 64, held: 10_000, who: manyHolders, slow: true},
+	{name: "hold100k", what: "one process holds 100,000 locks with a TTL of 30 s", processes: 1, goroutines: 64, held: 100_000, who: manyHolders, slow: true},
 	{name: "wait", what: "19 processes wait for a lock that is held all the time", processes: 20, goroutines: 1, whole: true, kinds: []string{"redis"}},
 	{name: "queue", what: "100 clients want one lock and hold it for 300 ms", processes: 4, goroutines: 25, lockers: true, hold: 300 * time.Millisecond, kinds: []string{"redis"}},
+	{name: "used100k", what: "as new64, after 100,000 other names", processes: 1, goroutines: 64, own: true, fresh: true, used: 100_000, who: manyNames, slow: true},
+	{name: "used1m", what: "as new64, after 1,000,000 other names", processes: 1, goroutines: 64, own: true, fresh: true, used: 1_000_000, who: manyNames, slow: true},
 }
+
+var (
+	manyHolders = []string{"fencelock/redis", "fencelock/pg.NewLease", "fencelock/etcd"}
+	manyNames   = []string{"fencelock/redis", "fencelock/pg.NewLease"}
+)
 
 func (w workload) contended() bool { return !w.own }
 
@@ -48,11 +64,13 @@ type row struct {
 	P99      float64 `json:"p99_us"`
 	Max      float64 `json:"max_us"`
 	Timeouts int     `json:"timeouts"`
-	Commands float64 `json:"cmds_per_lock"`             // -1: unknown
-	Spent    float64 `json:"client_cpu_us_per_lock"`    // by the clients, not the server
-	Unfair   float64 `json:"max_min,omitempty"`         // most locks of a process / fewest
-	Possible float64 `json:"of_possible,omitempty"`     // of the time, some holder had it
-	Heap     float64 `json:"heap_mb,omitempty"`         // of a process that holds
+	Commands float64 `json:"cmds_per_lock"`          // -1: unknown
+	Spent    float64 `json:"client_cpu_us_per_lock"` // by the clients, not the server
+	Server   float64 `json:"server_cpu_us_per_lock"` // 0: unknown
+	Unfair   float64 `json:"max_min,omitempty"`      // most locks of a process / fewest
+	Possible float64 `json:"of_possible,omitempty"`  // of the time, some holder had it
+	Heap     float64 `json:"heap_mb,omitempty"`      // of a process that holds
+	Bytes    float64 `json:"heap_bytes_per_lock,omitempty"`
 	Routines float64 `json:"goroutines,omitempty"`      // of it
 	CPU      float64 `json:"cpu_percent,omitempty"`     // of one core
 	Rate     float64 `json:"cmds_per_s_each,omitempty"` // commands a second of one that holds or waits
@@ -80,7 +98,10 @@ func (w workload) run(ctx context.Context, m *machine, field []contender, rounds
 				}
 				continue
 			}
-			r, err := w.once(ctx, s, c, lasts, profiles)
+			if err := m.useNames(ctx, s, c, w.used); err != nil {
+				return nil, fmt.Errorf("%s: %w", c.who, err)
+			}
+			r, err := w.once(ctx, m, s, c, lasts, profiles)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", c.who, err)
 			}
@@ -98,14 +119,22 @@ func (w workload) run(ctx context.Context, m *machine, field []contender, rounds
 }
 
 // once has one contender do w.
-func (w workload) once(ctx context.Context, s server, c contender, lasts time.Duration, profiles string) (row, error) {
+func (w workload) once(ctx context.Context, m *machine, s server, c contender, lasts time.Duration, profiles string) (row, error) {
+	if w.remote {
+		remote, stop, err := m.remote(s)
+		defer stop()
+		if err != nil {
+			return row{}, err
+		}
+		s = remote
+	}
 	var middle time.Duration
 	if w.whole {
 		lasts = max(lasts, 4*time.Second) // who polls once a second does it twice in the middle half
 		middle = lasts / 2
 	}
 	o := order{
-		Who: c.who, Addrs: s.addrs, Goroutines: w.goroutines, Own: w.own, Hold: w.hold, Lasts: lasts, Mode: w.mode,
+		Who: c.who, Addrs: s.addrs(), Goroutines: w.goroutines, Own: w.own, Hold: w.hold, Lasts: lasts, Fresh: w.fresh, Held: w.held,
 		Name: fmt.Sprint("bench/", time.Now().UnixNano()), Patience: patience,
 	}
 	if w.lockers {
@@ -121,10 +150,11 @@ func (w workload) once(ctx context.Context, s server, c contender, lasts time.Du
 	if profiles != "" { // of one process, the last time it runs
 		orders[0].Profile = filepath.Join(profiles, strings.NewReplacer("/", "-", " ", "-").Replace(w.name+"-"+c.who)+".pprof")
 	}
-	reports, commands, err := race(ctx, s, sent(c), orders, middle)
+	reports, cost, err := race(ctx, s, sent(c), orders, middle)
 	if err != nil {
 		return row{}, err
 	}
+	commands := cost.commands
 	all := report{Waits: make(histogram)}
 	over := reports[0].Lasted
 	most, fewest := 0, reports[0].Locks
@@ -141,13 +171,15 @@ func (w workload) once(ctx context.Context, s server, c contender, lasts time.Du
 	if commands >= 0 && !w.whole {
 		r.Commands = float64(commands) / float64(max(1, all.Locks+all.Late))
 	}
-	if w.mode == "" {
+	r.Server = float64(cost.cpu.Microseconds()) / float64(max(1, all.Locks+all.Late))
+	if w.held == 0 {
 		r.Spent = float64(all.CPU.Microseconds()) / float64(max(1, all.Locks+all.Late))
 	}
 	switch {
-	case w.mode == holding:
-		r.Rate = float64(commands) / over.Seconds() / held
-		r.Extra = fmt.Sprintf("%.1f MB of heap, %.0f goroutines, %.1f %% of a core, %.3f commands/s each", r.Heap, r.Routines, r.CPU, r.Rate)
+	case w.held > 0:
+		r.Locks, r.Spent = float64(w.held)/reports[0].Took.Seconds(), float64(all.CPU.Microseconds())/float64(w.held)
+		r.Bytes = r.Heap * (1 << 20) / float64(w.held)
+		r.Extra = fmt.Sprintf("%.0f bytes of heap each, %.0f goroutines, %.1f %% of a core", r.Bytes, r.Routines, r.CPU)
 	case w.whole:
 		r.Timeouts = 0 // which they all have
 		r.Rate = float64(commands) / middle.Seconds() / float64(w.processes-1)
@@ -172,54 +204,62 @@ func sent(c contender) []string {
 	return names
 }
 
-// race has processes begin at one moment, and returns how many of these commands the
-// server executed meanwhile, or -1. With middle, the length of the middle half of
-// the run, only those in it count: neither how the processes begin nor how they end.
-func race(ctx context.Context, s server, names []string, orders []order, middle time.Duration) (reports []report, commands int, err error) {
+// cost is the work of a server.
+type cost struct {
+	commands int // -1: unknown
+	cpu      time.Duration
+}
+
+// race has processes begin at one moment, and returns the CPU time of the server and how many of
+// these commands it executed meanwhile. With middle, the length of the middle half of the run,
+// only that half counts: neither how the processes begin nor how they end.
+func race(ctx context.Context, s server, names []string, orders []order, middle time.Duration) ([]report, cost, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var ps []*process
 	for _, o := range orders {
 		p, err := employ(ctx, o)
 		if err != nil {
-			return nil, 0, err
+			return nil, cost{}, err
 		}
 		ps = append(ps, p)
 	}
-	before := s.count(names)
+	before := s.cost(names)
 	for _, p := range ps {
 		if err := p.start(); err != nil {
-			return nil, 0, err
+			return nil, cost{}, err
 		}
 	}
-	after := -1
+	var after cost
 	if middle > 0 {
 		time.Sleep(middle / 2)
-		before = s.count(names)
+		before = s.cost(names)
 		time.Sleep(middle)
-		after = s.count(names)
+		after = s.cost(names)
 	}
+	var reports []report
 	for _, p := range ps {
 		r, err := p.result()
 		if err != nil {
-			return nil, 0, err
+			return nil, cost{}, err
 		}
 		reports = append(reports, r)
 	}
-	if before < 0 {
-		return reports, -1, nil
+	if s.commands == nil {
+		return reports, cost{commands: -1}, nil
 	}
-	if after < 0 {
-		after = s.count(names)
+	if middle == 0 {
+		after = s.cost(names)
 	}
-	return reports, after - before, nil
+	return reports, cost{after.commands - before.commands, after.cpu - before.cpu}, nil
 }
 
-func (s server) count(names []string) int {
+// cost returns what the server has done so far, if it tells.
+func (s server) cost(names []string) cost {
 	if s.commands == nil {
-		return -1
+		return cost{}
 	}
-	return s.commands(names...)
+	return cost{s.commands(names...), s.cpu()}
 }
 
 func middle(values []float64) float64 {
@@ -242,7 +282,7 @@ func median(rs []row) row {
 		func(r *row) *float64 { return &r.Locks }, func(r *row) *float64 { return &r.P50 },
 		func(r *row) *float64 { return &r.P95 }, func(r *row) *float64 { return &r.P99 },
 		func(r *row) *float64 { return &r.Max }, func(r *row) *float64 { return &r.Commands },
-		func(r *row) *float64 { return &r.Spent },
+		func(r *row) *float64 { return &r.Spent }, func(r *row) *float64 { return &r.Server }, func(r *row) *float64 { return &r.Bytes },
 		func(r *row) *float64 { return &r.Unfair }, func(r *row) *float64 { return &r.Possible },
 		func(r *row) *float64 { return &r.Heap }, func(r *row) *float64 { return &r.CPU }, func(r *row) *float64 { return &r.Routines }, func(r *row) *float64 { return &r.Rate },
 	} {

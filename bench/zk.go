@@ -13,7 +13,7 @@ import (
 func init() {
 	starters["zk"] = func(m *machine) server {
 		s := testserver.StartZooKeeper(m, "forceSync=yes") // as users run it
-		return server{addrs: []string{s.Addr()}}
+		return server{hosts: []string{s.Addr()}}
 	}
 	register(
 		contender{who: "fencelock/zk", kind: "zk", open: ourZK},
