@@ -278,13 +278,14 @@ func TestLowestPlaceIsWokenFirst(t *testing.T) {
 		return n.acquire(attempt, block{now, now}, place...).verdict
 	}
 	require.Equal(t, accepted, ask(holder))
+	holderToken := now
 	require.Equal(t, held, ask(late, "20"))
 	require.Equal(t, held, ask(early, "10"))
 	require.Equal(t, held, ask(early, "10"), "again, in the same place")
 
 	// The node keeps the lock only for a moment, so it is prolonged in the same transaction as the release.
 	ctx, tx := within(t, generous), clients(t, n.server.Addr())[0].TxPipeline()
-	released := tx.Eval(ctx, releaseText, n.keys(), holder, now.String(), forRelease, n.driver.waiters.channel)
+	released := tx.Eval(ctx, releaseText, n.keys(), holder, holderToken.String(), forRelease, n.driver.waiters.channel)
 	tx.PExpire(ctx, n.key, time.Minute)
 	_, err := tx.Exec(ctx)
 	require.NoError(t, err)
