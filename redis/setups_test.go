@@ -173,7 +173,7 @@ func TestAFullServerRenewsAndReleasesEveryKindOfLock(t *testing.T) {
 
 func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 	t.Parallel()
-	ttl := time.Duration(rounds(3, 30)) * time.Second
+	ttl := time.Duration(rounds(3, 15)) * time.Second
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
 	p.Delay(testserver.ToClient, ttl/10, 0)
