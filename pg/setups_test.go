@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net"
 	"slices"
@@ -111,18 +112,19 @@ func TestSetUps(t *testing.T) {
 			t.Parallel()
 			pool, prefix := connect(t, db.URL(), c.setUp(t, db)), fencelock.Prefix(name+"/")
 			require.NoError(t, pg.Migrate(long(t), pool))
+			working := slices.Collect(maps.Keys(styles))
+			if c.sessionsRefused != "" {
+				// These come first. Each refusal costs the pooler its only server connection, and a
+				// lease could expire while the pooler has none.
+				for _, style := range sessionStyles {
+					_, err := locker(t, style, pool, prefix).Acquire(long(t), style)
+					require.ErrorContains(t, err, c.sessionsRefused)
+				}
+				working = []string{"lease"}
+			}
 			var all sync.WaitGroup // each waits for a renewal
-			for style := range styles {
-				all.Go(func() {
-					t.Run(style, func(t *testing.T) {
-						if style == "lease" || c.sessionsRefused == "" {
-							lockWorks(t, style, pool, prefix)
-							return
-						}
-						_, err := locker(t, style, pool, prefix).Acquire(long(t), style)
-						require.ErrorContains(t, err, c.sessionsRefused)
-					})
-				})
+			for _, style := range working {
+				all.Go(func() { t.Run(style, func(t *testing.T) { lockWorks(t, style, pool, prefix) }) })
 			}
 			all.Wait()
 			transactionsWork(t, pool, prefix)
@@ -145,11 +147,12 @@ func lockWorks(t *testing.T, style string, pool *pgxpool.Pool, prefix fencelock.
 	const holder = `it's \ "é" $1`
 	name := style + ` it's \`
 	observe, results := renewals()
-	a := locker(t, style, pool, prefix, fencelock.Holder(holder), fencelock.TTL(6*time.Second), observe)
+	a := locker(t, style, pool, prefix, fencelock.Holder(holder), fencelock.TTL(12*time.Second), observe)
 	b := locker(t, style, pool, prefix)
 	first, err := a.TryAny(long(t), name)
 	require.NoError(t, err)
 	_, err = b.TryAcquire(long(t), name)
+	require.NoError(t, first.Err(), "the first lock has not lasted")
 	var held *fencelock.HeldError
 	require.ErrorAs(t, err, &held)
 	require.Equal(t, holder, held.Holder)
