@@ -3,85 +3,156 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"net/url"
+	"regexp"
+	"slices"
 	"strings"
 )
 
 // address is a URL that can have several hosts. Package net/url does not accept them.
 type address struct {
-	scheme string // before the first "+"
+	scheme string // before the first "+", in lower case, and never an alias
 	style  string // after it
 	user   *url.Userinfo
 	hosts  []string
+	tail   string // the path and the query, as they were written
 	path   string
 	query  url.Values
-	text   string
+
+	// ambiguity is not empty if a password could reach further than we have read it. Then the hosts,
+	// the path and the parameters may be parts of it. The text says how to remove the doubt.
+	ambiguity string
+}
+
+var aliases = map[string]string{
+	"valkey": "redis", "valkeys": "rediss", "postgresql": "postgres", "mariadb": "mysql",
+	"zookeeper": "zk", "zookeepers": "zks",
 }
 
 var errNoURL = errors.New("no server was given; set FENCELOCK_ON, or use --on URL")
 
+var (
+	schemeSyntax = regexp.MustCompile(`^[a-z][a-z0-9+.-]*$`)
+	hostSyntax   = regexp.MustCompile(`^(\[[^\[\]]+\]|[^\[\]:#\s]*)(:\d*)?$`)
+	secondScheme = regexp.MustCompile(`,\s*[a-zA-Z+]+://`)
+	pairSyntax   = regexp.MustCompile(`^[\w.-]+=`)
+)
+
 // parse reads a URL. Its errors quote only the scheme, because the rest may contain a password.
-func parse(text string) (a address, err error) {
+func parse(text string) (address, error) {
+	text = strings.TrimSpace(text) // a mounted secret often ends with a newline
 	if text == "" {
-		return a, errNoURL
+		return address{}, errNoURL
 	}
 	scheme, rest, ok := strings.Cut(text, "://")
-	if !ok {
-		return a, errors.New("the URL of the servers has no ://; write it like redis://localhost:6379")
+	scheme = strings.ToLower(scheme)
+	if !ok || !schemeSyntax.MatchString(scheme) {
+		return address{}, errors.New("the URL of the servers does not begin with a scheme and ://; write it like redis://localhost:6379")
 	}
-	a.text = text
+	var a address
 	a.scheme, a.style, _ = strings.Cut(scheme, "+")
-	end := strings.IndexAny(rest, "/?#")
-	if end < 0 {
-		end = len(rest)
-	}
-	hosts := rest[:end]
-	if at := strings.LastIndex(hosts, "@"); at >= 0 {
-		u, err := url.Parse("x://" + hosts[:at] + "@x")
-		if err != nil {
-			return a, fmt.Errorf("the %s URL: the user or the password before the @ is not valid; write special characters as %%XX, such as %%40 for @", scheme)
-		}
-		a.user, hosts = u.User, hosts[at+1:]
-	}
-	u, err := url.Parse("x://x" + rest[end:])
-	if err == nil {
-		a.query, err = url.ParseQuery(u.RawQuery)
-	}
-	if err != nil || u.Fragment != "" {
-		return a, fmt.Errorf("the %s URL: the part after the hosts is not valid; write special characters as %%XX, such as %%23 for #", scheme)
-	}
-	a.path = u.Path
-	a.hosts = strings.Split(hosts, ",")
-	for _, h := range a.hosts {
-		if h == "" && !strings.HasPrefix(a.scheme, "postgres") { // psql also finds the host elsewhere, as in postgres:///db?host=/run
-			return a, fmt.Errorf("the %s URL has no host, or a comma too many", scheme)
-		}
+	a.scheme = cmp.Or(aliases[a.scheme], a.scheme)
+	if err := a.read(rest); err != nil {
+		return address{}, fmt.Errorf("the %s URL: %w", scheme, err)
 	}
 	return a, nil
 }
 
-// secrets returns the passwords in the URL, in all forms in which an error could quote them.
-func (a address) secrets() (all []string) {
-	add := func(s string) {
-		if s != "" {
-			all = append(all, s, url.QueryEscape(s), url.PathEscape(s), url.UserPassword("", s).String()[1:])
+// read reads what follows the "://". A password may contain / and ? as they are, unless the URL also
+// makes sense if they begin its path or query. Then the usual reading wins.
+func (a *address) read(rest string) error {
+	if secondScheme.MatchString(rest) {
+		return errors.New("it is a list of URLs; write the scheme and the password once, as in redis+redlock://:PASSWORD@HOST,HOST,HOST")
+	}
+	delimiters := "/?"
+	if a.scheme == "postgres" { // for psql, only a / ends the search for the @
+		delimiters = "/"
+	}
+	at := strings.LastIndex(rest[:indexOrEnd(rest, delimiters)], "@")
+	err := a.readAround(rest, at)
+	last := strings.LastIndex(rest, "@")
+	switch {
+	case last == at || !strings.Contains(rest[:last], ":"): // no password can end at a later @
+		return err
+	case err == nil && a.expectsEveryAt():
+		a.ambiguity = "the URL has an @ after a / or ?; in a password, write / as %2F and ? as %3F, and elsewhere write @ as %40"
+		return nil
+	}
+	return a.readAround(rest, last)
+}
+
+func indexOrEnd(s, chars string) int {
+	if i := strings.IndexAny(s, chars); i >= 0 {
+		return i
+	}
+	return len(s)
+}
+
+// expectsEveryAt reports whether each @ in the path and the query stands where one can be meant: in
+// the name of a database or master, or in the value of a parameter.
+func (a *address) expectsEveryAt() bool {
+	path, query, _ := strings.Cut(a.tail, "?")
+	if strings.Contains(path, "@") && a.scheme != "postgres" && a.scheme != "mysql" && a.style != "sentinel" {
+		return false
+	}
+	return !slices.ContainsFunc(strings.Split(query, "&"), func(pair string) bool {
+		return strings.Contains(pair, "@") && !pairSyntax.MatchString(pair)
+	})
+}
+
+// readAround takes the user and the password from before rest[at], and everything else from after it.
+// If at is -1, there is no user.
+func (a *address) readAround(rest string, at int) (err error) {
+	a.user = nil
+	if at >= 0 {
+		if a.user, err = parseUser(rest[:at]); err != nil {
+			return err
 		}
 	}
-	if a.user != nil {
-		password, _ := a.user.Password()
-		add(password)
-	}
-	for key, values := range a.query {
-		if strings.Contains(strings.ToLower(key), "password") {
-			for _, v := range values {
-				add(v)
-			}
+	rest = rest[at+1:]
+	end := indexOrEnd(rest, "/?")
+	a.hosts, a.tail = strings.Split(rest[:end], ","), rest[end:]
+	for i, host := range a.hosts {
+		host = strings.TrimSpace(host)
+		a.hosts[i] = host
+		_, notIP := netip.ParseAddr(host)
+		switch {
+		case host == "" && a.scheme != "postgres": // psql also finds the host elsewhere, as in postgres:///db?host=/run
+			return errors.New("it has no host, or a comma too many")
+		case notIP != nil && !hostSyntax.MatchString(host):
+			return errors.New("a host or its port is not valid; write [USER:PASSWORD@]HOST[:PORT], and put the URL in quotes for the shell")
 		}
 	}
-	return all
+	path, query, _ := strings.Cut(a.tail, "?")
+	if a.path, err = url.PathUnescape(path); err == nil {
+		a.query, err = url.ParseQuery(query)
+	}
+	if err != nil {
+		return errors.New("the part after the hosts is not valid; write % as %25 and ; as %3B")
+	}
+	a.ambiguity = ambiguityOfQuery(query)
+	return nil
+}
+
+func parseUser(text string) (*url.Userinfo, error) {
+	if secretParameter.MatchString(text) {
+		return nil, errors.New("it is not clear which @ comes before the hosts; in a password, write @ as %40 and ? as %3F")
+	}
+	rawName, rawPassword, hasPassword := strings.Cut(text, ":")
+	name, nameErr := url.PathUnescape(rawName)
+	password, passwordErr := url.PathUnescape(rawPassword)
+	switch {
+	case nameErr != nil || passwordErr != nil:
+		return nil, errors.New("the user or the password has a % that begins no escape; write % as %25")
+	case hasPassword:
+		return url.UserPassword(name, password), nil
+	}
+	return url.User(name), nil
 }
 
 // one returns the URL with a single host.

@@ -4,22 +4,36 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v3"
 )
+
+// findOption returns the option that an argument such as --name or --name=x stands for, or nil.
+func findOption(options []cli.Flag, arg string) cli.Flag {
+	name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+	i := slices.IndexFunc(options, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+	if i < 0 || !strings.HasPrefix(arg, "-") {
+		return nil
+	}
+	return options[i]
+}
+
+// takesNext reports whether the argument after arg is its value.
+func takesNext(options []cli.Flag, arg string) bool {
+	option := findOption(options, arg)
+	_, isBool := option.(*cli.BoolFlag)
+	return option != nil && !isBool && !strings.Contains(arg, "=")
+}
 
 // split divides the arguments of fencelock run into our own, and the program with its arguments. The
 // program begins at the first argument that is not an option, or after the first "--". Everything
 // after the program's name belongs to the program, even a further "--".
 func split(args []string, options []cli.Flag) (own, program []string) {
-	takesValue := func(name string) bool {
-		return slices.ContainsFunc(options, func(f cli.Flag) bool {
-			_, isBool := f.(*cli.BoolFlag)
-			return !isBool && slices.Contains(f.Names(), name)
-		})
-	}
 	for i := 0; i < len(args); i++ {
 		arg := args[i]
 		switch {
@@ -27,26 +41,132 @@ func split(args []string, options []cli.Flag) (own, program []string) {
 			return args[:i], args[i+1:]
 		case !strings.HasPrefix(arg, "-"):
 			return args[:i], args[i:]
-		case takesValue(strings.TrimLeft(arg, "-")): // --name=x contains its value, and no option has this name
+		case takesNext(options, arg):
 			i++
 		}
 	}
 	return args, nil
 }
 
-// checkValues refuses an option such as --prefix= that has no value after the "=". Package cli would take the next argument
-// as the value.
-func checkValues(args []string) error {
-	for _, arg := range args {
-		if name, value, ok := strings.Cut(arg, "="); ok && value == "" && strings.HasPrefix(name, "-") {
+// checkOptions finds the mistakes that package cli would accept, or report without saying what to
+// write. args are those after the name of the command.
+func checkOptions(c *cli.Command, args []string) error {
+	options := append(slices.Clone(c.Flags), cli.HelpFlag)
+	for i := 0; i < len(args) && args[i] != "--"; i++ {
+		arg := args[i]
+		if !strings.HasPrefix(arg, "-") {
+			continue
+		}
+		name, value, hasValue := strings.Cut(arg, "=")
+		option := findOption(options, arg)
+		switch {
+		case option == nil:
+			return unknown("option", name, optionNames(c), "fencelock "+c.Name+" --help")
+		case hasValue && value == "": // cli would take the next argument as the value
 			return fmt.Errorf(`%s has no value; if you want an empty one, write %s ""`, arg, name)
+		case takesNext(options, arg):
+			i++
+			if i == len(args) {
+				return fmt.Errorf("%s has no value; write it as in %[1]s %s", name, example(option))
+			}
+			value = args[i]
+			if value == "--" || strings.HasPrefix(value, "--") && findOption(options, value) != nil { // as in --name $EMPTY --try
+				next, _, _ := strings.Cut(value, "=")
+				return fmt.Errorf("%s has no value, because %s follows it; write it as in %[1]s %[3]s, or %[1]s=%[2]s if you mean that", name, next, example(option))
+			}
+		}
+		if _, ok := option.(*cli.DurationFlag); ok {
+			if err := checkDuration(name, value); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// completing reports whether a shell asks what could come next, because the user has pressed Tab after
-// the program's name. The shell adds this argument. We must not run the program then.
-func completing(program []string) bool {
-	return len(program) > 0 && program[len(program)-1] == "--generate-shell-completion"
+func checkDuration(name, value string) error {
+	if _, err := time.ParseDuration(value); err == nil {
+		return nil
+	}
+	if _, err := time.ParseDuration(value + "s"); err == nil && strings.Trim(value, "0123456789.") == "" {
+		return fmt.Errorf("%s %s has no unit; for seconds, write %[1]s %[2]ss", name, value)
+	}
+	return fmt.Errorf("%s needs a duration in ms, s, m or h, as in %[1]s 30s or %[1]s 1h30m", name)
+}
+
+// example returns a value that the option could have.
+func example(option cli.Flag) string {
+	switch option.(type) {
+	case *cli.DurationFlag:
+		return "30s"
+	case *cli.IntFlag, *cli.Int64Flag:
+		return "75"
+	}
+	return map[string]string{"on": "redis://localhost:6379", "name": "nightly", "prefix": "myapp/"}[option.Names()[0]]
+}
+
+func optionNames(c *cli.Command) []string {
+	names := []string{"--help"}
+	for _, f := range c.Flags {
+		names = append(names, "--"+f.Names()[0])
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func commandNames(app *cli.Command) []string {
+	names := []string{"completion", "help"} // cli adds them when it runs
+	for _, c := range app.Commands {
+		names = append(names, c.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+var plainWord = regexp.MustCompile(`^[\w-]{1,40}$`)
+
+// unknown returns the error for a command or an option that does not exist, with the most similar of
+// those that do. It quotes only a plain word, because anything else may be a URL with a password.
+func unknown(kind, word string, known []string, help string) error {
+	if !plainWord.MatchString(word) {
+		return fmt.Errorf("there is no such %s; see %s", kind, help)
+	}
+	typed := strings.ToLower(strings.TrimLeft(word, "-"))
+	best, least := "", 3 // more than two edits are no typo
+	for _, name := range known {
+		bare := strings.TrimLeft(name, "-")
+		edits := editDistance(typed, bare)
+		if len(typed) >= 3 && strings.HasPrefix(bare, typed) {
+			edits = min(edits, 1)
+		}
+		if edits < least && edits < len(typed) {
+			best, least = name, edits
+		}
+	}
+	if best == "" {
+		return fmt.Errorf("there is no %s %s; see %s", kind, strconv.Quote(word), help)
+	}
+	return fmt.Errorf("there is no %s %s; did you mean %s? See %s", kind, strconv.Quote(word), best, help)
+}
+
+// editDistance returns the Levenshtein distance. The suggestions of package cli have no threshold, so
+// they would answer any word with some command.
+func editDistance(a, b string) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		diagonal := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			replace := diagonal
+			if a[i] != b[j] {
+				replace++
+			}
+			diagonal = row[j+1]
+			row[j+1] = min(replace, row[j]+1, diagonal+1)
+		}
+	}
+	return row[len(b)]
 }

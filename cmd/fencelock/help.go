@@ -22,6 +22,8 @@ if the URL has a password, others on this machine could read it in the list of p
    etcd://[USER:PASSWORD@]HOST,HOST,HOST        with TLS: etcds://
    zk://[USER:PASSWORD@]HOST,HOST,HOST          ZooKeeper; with TLS: zks://
 
+valkey://, postgresql://, mariadb:// and zookeeper:// work, too. In a password, write % as %25.
+
 PostgreSQL and MySQL need tables. Create them once with "fencelock migrate". If you prefer
 locks that end with a database session, begin the URL with postgres+advisory://,
 postgres+row://, mysql+advisory:// or mysql+row://.
@@ -72,7 +74,7 @@ somebody else holds the lock, it gives up at once.
 
 Environment. The program finds the name of the lock in FENCELOCK_NAME and its token in
 FENCELOCK_TOKEN. The token is a number that is higher each time somebody gets the lock.
-FENCELOCK_ON is removed, because it may contain a password.
+FENCELOCK_ON is removed if it contains a password.
 
 Lost locks. The lock is lost if the server cannot be reached for as long as --ttl, or if
 somebody ends it with "fencelock release". Then the program and everything that it has
@@ -123,5 +125,16 @@ free when its --ttl is over.
 Somebody else may get the lock between your look at the status and this command. With
 --token, only the holder that you have seen loses the lock.`
 
-const aboutMigrate = `Creates the tables that PostgreSQL and MySQL need, if they do not exist. You can repeat it. Other
-servers do not need tables.`
+const aboutMigrate = `Prepares the servers for this release, and prints what it has done. You can repeat it.
+
+PostgreSQL and MySQL: it creates the tables, or brings those of an older release up to date.
+Redis and Redlock: it carries over the fences and token counters that an older release has
+stored under --prefix. etcd and ZooKeeper need nothing, so it does not contact them.
+
+docs/upgrading.md says when you must stop the old processes first.`
+
+const aboutPrune = `Deletes the rows of locks that nobody has used for a week, and prints the number of names. It
+may run at any time, and covers all prefixes. Run it now and then if you lock names that are used
+only once, such as order numbers.
+
+It never deletes a fence, because a forgotten fence admits any token.`

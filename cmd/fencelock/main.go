@@ -8,7 +8,8 @@
 //	fencelock status --name nightly
 //	fencelock release --force --name nightly
 //
-// It supports all servers that the library supports. See fencelock help and fencelock run --help.
+// It supports all servers that the library supports. See docs/command.md, or fencelock help.
+// It runs on Linux, macOS and other Unix systems, but not on Windows.
 package main
 
 import (
@@ -22,6 +23,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // The exit codes besides those of the job; see sysexits(3), timeout(1) and env(1).
@@ -44,6 +47,14 @@ type failure struct {
 
 func (f failure) Unwrap() error { return f.error }
 
+// refusal gives an error of the library its exit code.
+func refusal(err error) failure {
+	if option.IsInvalid(err) {
+		return failure{exitUsage, err}
+	}
+	return failure{exitUnreachable, err}
+}
+
 // exit is an exit code that needs no message.
 type exit int
 
@@ -58,40 +69,54 @@ func main() {
 
 // run returns the exit code.
 func run(args []string) int {
-	out := &output{}
+	out := &output{secrets: misplacedSecrets(args[1:])}
 	var program []string
-	if len(args) > 2 && args[1] == "run" {
-		var own []string
-		own, program = split(args[2:], runOptions(out))
-		args = slices.Concat(args[:2], own)
+	app := newApp(out, &program)
+	var c *cli.Command
+	if len(args) > 1 {
+		c = app.Command(args[1])
 	}
-	if completing(program) {
+	if c == nil {
+		for _, arg := range args[1:] { // cli would quote an unknown option up to its first "="
+			if name, _, _ := strings.Cut(arg, "="); strings.HasPrefix(name, "-") && !plainWord.MatchString(name) {
+				return out.report(unknown("option", name, nil, "fencelock help"))
+			}
+		}
+		return out.report(app.Run(context.Background(), args))
+	}
+	own := args[2:]
+	if args[len(args)-1] == completionFlag {
+		for _, word := range complete(c, own[:len(own)-1]) {
+			fmt.Println(word)
+		}
 		return 0
 	}
-	if err := checkValues(args); err != nil {
+	if c.Name == "run" {
+		own, program = split(own, c.Flags)
+	}
+	if err := checkOptions(c, own); err != nil {
+		out.json = slices.Contains(own, "--json")
 		return out.report(err)
 	}
-	return out.report(newApp(out, program).Run(context.Background(), args))
+	return out.report(app.Run(context.Background(), slices.Concat(args[:2], own)))
 }
 
 // runOptions returns all options of fencelock run.
 func runOptions(out *output) []cli.Flag { return slices.Concat(target(), runFlags(out), common(out)) }
 
-func newApp(out *output, program []string) *cli.Command {
+// newApp returns the commands. *program must be set before the command run runs.
+func newApp(out *output, program *[]string) *cli.Command {
 	flags := func(own ...cli.Flag) []cli.Flag { return slices.Concat(target(), own, common(out)) }
 	return &cli.Command{
-		Name:                  "fencelock",
-		Usage:                 "run a program while it holds a lock that all your machines share",
-		Version:               version(),
-		Description:           overview,
-		EnableShellCompletion: true,
-		ConfigureShellCompletionCommand: func(c *cli.Command) {
-			c.Hidden, c.Usage = false, "print the completion script for bash, zsh, fish or pwsh"
-		},
-		Suggest:        true,
-		ExitErrHandler: func(context.Context, *cli.Command, error) {}, // run does it
-		CommandNotFound: func(_ context.Context, _ *cli.Command, name string) {
-			os.Exit(out.report(fmt.Errorf("there is no command %q; see fencelock help", name)))
+		Name:                            "fencelock",
+		Usage:                           "run a program while it holds a lock that all your machines share",
+		Version:                         version(),
+		Description:                     overview,
+		EnableShellCompletion:           true,
+		ConfigureShellCompletionCommand: configureCompletion,
+		ExitErrHandler:                  func(context.Context, *cli.Command, error) {}, // run does it
+		CommandNotFound: func(_ context.Context, c *cli.Command, name string) {
+			os.Exit(out.report(unknown("command", name, commandNames(c.Root()), "fencelock help")))
 		},
 		OnUsageError: usageError,
 		Commands: []*cli.Command{{
@@ -102,7 +127,7 @@ func newApp(out *output, program []string) *cli.Command {
 			HideHelpCommand: true,
 			OnUsageError:    usageError,
 			Flags:           runOptions(out),
-			Action:          func(ctx context.Context, c *cli.Command) error { return runJob(ctx, c, out, program) },
+			Action:          func(ctx context.Context, c *cli.Command) error { return runJob(ctx, c, out, *program) },
 		}, {
 			Name:            "status",
 			Usage:           "show who holds a lock",
@@ -110,28 +135,47 @@ func newApp(out *output, program []string) *cli.Command {
 			Description:     aboutStatus,
 			HideHelpCommand: true,
 			OnUsageError:    usageError,
-			Flags:           flags(timeoutFlag()),
+			Flags:           flags(timeoutFlag(defTimeout)),
 			Action:          func(ctx context.Context, c *cli.Command) error { return showStatus(ctx, c, out) },
 		}, {
 			Name:            "release",
+			Aliases:         []string{"break"}, // the name of the method in the library
 			Usage:           "take a lock away from its holder",
 			UsageText:       "fencelock release --force --name NAME [options]",
 			Description:     aboutRelease,
 			HideHelpCommand: true,
 			OnUsageError:    usageError,
-			Flags: flags(timeoutFlag(),
+			Flags: flags(timeoutFlag(defTimeout),
 				&cli.BoolFlag{Name: "force", Usage: "confirm that you have read the help", HideDefault: true},
 				&cli.Int64Flag{Name: "token", Usage: "do it only if the lock still has this `TOKEN`, as status shows it", HideDefault: true}),
 			Action: func(ctx context.Context, c *cli.Command) error { return endHold(ctx, c, out) },
 		}, {
 			Name:            "migrate",
-			Usage:           "create the tables in PostgreSQL or MySQL",
+			Usage:           "create the tables, and bring the data of an older release up to date",
 			UsageText:       "fencelock migrate [options]",
 			Description:     aboutMigrate,
 			HideHelpCommand: true,
 			OnUsageError:    usageError,
-			Flags:           slices.Concat([]cli.Flag{onFlag(), timeoutFlag()}, common(out)),
+			Flags:           slices.Concat([]cli.Flag{onFlag(), prefixFlag(), timeoutFlag(maintenanceTimeout)}, common(out)),
 			Action:          func(ctx context.Context, c *cli.Command) error { return migrate(ctx, c, out) },
+		}, {
+			Name:            "prune",
+			Usage:           "delete the rows of unused locks in PostgreSQL or MySQL",
+			UsageText:       "fencelock prune [options]",
+			Description:     aboutPrune,
+			HideHelpCommand: true,
+			OnUsageError:    usageError,
+			Flags:           slices.Concat([]cli.Flag{onFlag(), timeoutFlag(maintenanceTimeout)}, common(out)),
+			Action:          func(ctx context.Context, c *cli.Command) error { return prune(ctx, c, out) },
+		}, {
+			Name:            "version",
+			Usage:           "print the version",
+			HideHelpCommand: true,
+			OnUsageError:    usageError,
+			Action: func(_ context.Context, c *cli.Command) error {
+				cli.ShowVersion(c.Root())
+				return nil
+			},
 		}},
 	}
 }
@@ -153,7 +197,7 @@ func target() []cli.Flag {
 	return []cli.Flag{
 		onFlag(),
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the lock", HideDefault: true},
-		&cli.StringFlag{Name: "prefix", Usage: "text that is put before the name at the server", Value: "fencelock/"},
+		prefixFlag(),
 		&cli.DurationFlag{Name: "ttl", Usage: "time after which others can get the lock if this machine has died", Value: 30 * time.Second},
 	}
 }
@@ -165,8 +209,12 @@ func common(out *output) []cli.Flag {
 	}
 }
 
-func timeoutFlag() cli.Flag {
-	return &cli.DurationFlag{Name: "timeout", Usage: "how long to wait for the server's answer", Value: defTimeout}
+func prefixFlag() cli.Flag {
+	return &cli.StringFlag{Name: "prefix", Usage: "text that is put before the name at the server", Value: "fencelock/"}
+}
+
+func timeoutFlag(value time.Duration) cli.Flag {
+	return &cli.DurationFlag{Name: "timeout", Usage: "how long to wait for the server's answer", Value: value}
 }
 
 // version returns the version that go install has recorded.

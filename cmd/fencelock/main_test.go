@@ -386,14 +386,21 @@ func TestTheEventsInJSON(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(line), &e), line)
 		events = append(events, e)
 	}
-	require.Len(t, events, 3, stderr)
+	require.Len(t, events, 4, stderr)
 	require.Equal(t, "acquired", events[0]["event"])
 	require.Equal(t, token, events[0]["token"])
 	require.Equal(t, "error", events[1]["event"])
 	require.EqualValues(t, exitLost, events[1]["code"])
 	require.Contains(t, events[1]["error"], "no longer held")
-	require.Equal(t, "ended", events[2]["event"])
-	require.EqualValues(t, exitLost, events[2]["code"])
+	// Programs rely on either of these two events.
+	for i, event := range []struct{ name, duration string }{{"released", "held_ms"}, {"ended", "ran_ms"}} {
+		e := events[2+i]
+		require.Equal(t, event.name, e["event"])
+		require.EqualValues(t, exitLost, e["code"])
+		require.Equal(t, token, e["token"])
+		require.Equal(t, "x", e["name"])
+		require.Positive(t, e[event.duration])
+	}
 }
 
 func TestStatus(t *testing.T) {

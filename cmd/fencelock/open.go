@@ -21,8 +21,9 @@ type locker interface {
 // backend is a Locker with what the command needs besides it.
 type backend struct {
 	locker
-	migrate    func(context.Context) error // creates the tables; nil if the servers need none
-	disconnect func()                      // closes the client; nil if the Locker does it
+	migrate    func(ctx context.Context, prefix string) (migration, error) // nil if the format has never changed
+	prune      func(context.Context) (int64, error)                        // nil if unused locks expire by themselves
+	disconnect func()                                                      // closes the client; nil if the Locker does it
 }
 
 // opener creates a backend from a URL. Most of them do not connect to the servers yet.
@@ -30,15 +31,14 @@ type opener func(a address, opts []fencelock.Option) (backend, error)
 
 // openers has the schemes of URLs, and for each of them the styles that can follow after a "+".
 var openers = map[string]map[string]opener{
-	"redis":      redisStyles,
-	"rediss":     redisStyles,
-	"postgres":   postgresStyles,
-	"postgresql": postgresStyles,
-	"mysql":      mysqlStyles,
-	"etcd":       {"": openEtcd},
-	"etcds":      {"": openEtcd},
-	"zk":         {"": openZK},
-	"zks":        {"": openZK},
+	"redis":    redisStyles,
+	"rediss":   redisStyles,
+	"postgres": postgresStyles,
+	"mysql":    mysqlStyles,
+	"etcd":     {"": openEtcd},
+	"etcds":    {"": openEtcd},
+	"zk":       {"": openZK},
+	"zks":      {"": openZK},
 }
 
 // closeWait limits how long a command waits for the servers when it has its result.
@@ -59,6 +59,7 @@ func open(url string, out *output, opts ...fencelock.Option) (backend, error) {
 	if !ok {
 		return backend{}, fmt.Errorf("the URL of the servers begins with the unknown scheme %s+%s; see fencelock help for those that you can use", a.scheme, a.style)
 	}
+	out.withhold(a.ambiguity)
 	b, err := open(a, opts)
 	if err != nil {
 		return backend{}, fmt.Errorf("the %s URL: %w", a.scheme, err)

@@ -35,9 +35,21 @@ func openRedis(a address, opts []fencelock.Option) (backend, error) {
 	if len(clients) > 1 {
 		return backend{}, errors.New("it has more than one host; begin it with redis+cluster://, redis+sentinel:// or redis+redlock://")
 	}
-	client := goredis.NewClient(clients[0])
+	return onRedis(goredis.NewClient(clients[0]), opts)
+}
+
+// onRedis returns the backend for one server, a cluster or a master behind Sentinel.
+func onRedis(client goredis.UniversalClient, opts []fencelock.Option) (backend, error) {
 	l, err := redis.New(client, opts...)
-	return with(l, err, func() { _ = client.Close() })
+	b, err := with(l, err, func() { _ = client.Close() })
+	b.migrate = func(ctx context.Context, prefix string) (migration, error) {
+		done, failure := redis.Migrate(ctx, client, fencelock.Prefix(prefix))
+		m := migration{warnings: done.Warnings}
+		m.carried(done.Fences, "fence")
+		m.carried(done.Counters, "token counter")
+		return m, failure
+	}
+	return b, err
 }
 
 // redis returns the options of a client for each host.
@@ -61,9 +73,7 @@ func openCluster(a address, opts []fencelock.Option) (backend, error) {
 	if err != nil {
 		return backend{}, err
 	}
-	client := goredis.NewClusterClient(o)
-	l, err := redis.New(client, opts...)
-	return with(l, err, func() { _ = client.Close() })
+	return onRedis(goredis.NewClusterClient(o), opts)
 }
 
 func openSentinel(a address, opts []fencelock.Option) (backend, error) {
@@ -91,9 +101,7 @@ func openSentinel(a address, opts []fencelock.Option) (backend, error) {
 	if err := a.only(); err != nil {
 		return backend{}, err
 	}
-	client := goredis.NewFailoverClient(o)
-	l, err := redis.New(client, opts...)
-	return with(l, err, func() { _ = client.Close() })
+	return onRedis(goredis.NewFailoverClient(o), opts)
 }
 
 func openRedlock(a address, opts []fencelock.Option) (backend, error) {
@@ -106,9 +114,16 @@ func openRedlock(a address, opts []fencelock.Option) (backend, error) {
 		clients[i] = goredis.NewClient(o)
 	}
 	l, err := redlock.New(clients, opts...)
-	return with(l, err, func() {
+	b, err := with(l, err, func() {
 		for _, c := range clients {
 			_ = c.Close()
 		}
 	})
+	b.migrate = func(ctx context.Context, prefix string) (migration, error) {
+		done, failure := redlock.Migrate(ctx, clients, fencelock.Prefix(prefix))
+		m := migration{warnings: done.Warnings}
+		m.carried(done.Counters, "token counter")
+		return m, failure
+	}
+	return b, err
 }

@@ -27,8 +27,11 @@ var postgresStyles = map[string]opener{
 // environment variables.
 func openPostgres(style func(*pgxpool.Pool, ...fencelock.Option) (*pg.Locker, error)) opener {
 	return func(a address, opts []fencelock.Option) (backend, error) {
-		_, rest, _ := strings.Cut(a.text, "://")
-		config, err := pgxpool.ParseConfig("postgres://" + rest)
+		user := ""
+		if a.user != nil {
+			user = a.user.String() + "@"
+		}
+		config, err := pgxpool.ParseConfig("postgres://" + user + strings.Join(a.hosts, ",") + a.tail)
 		if err != nil {
 			return backend{}, err
 		}
@@ -42,7 +45,8 @@ func openPostgres(style func(*pgxpool.Pool, ...fencelock.Option) (*pg.Locker, er
 		}
 		l, err := style(pool, opts...)
 		b, err := with(l, err, pool.Close)
-		b.migrate = func(ctx context.Context) error { return pg.Migrate(ctx, pool) }
+		b.migrate = migrateTables(pg.Migrate, pool)
+		b.prune = func(ctx context.Context) (int64, error) { return pg.Prune(ctx, pool) }
 		return b, err
 	}
 }
@@ -78,7 +82,8 @@ func openMySQL(style func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error)) 
 		db := sql.OpenDB(connector)
 		l, err := style(db, opts...)
 		b, err := with(l, err, func() { _ = db.Close() })
-		b.migrate = func(ctx context.Context) error { return mysql.Migrate(ctx, db) }
+		b.migrate = migrateTables(mysql.Migrate, db)
+		b.prune = func(ctx context.Context) (int64, error) { return mysql.Prune(ctx, db) }
 		return b, err
 	}
 }
@@ -101,7 +106,7 @@ func missingTables(err error) bool {
 // cannot call.
 func explainTables(err error) error {
 	if missingTables(err) {
-		return errors.New("this database does not have the tables that fencelock needs; create them with: fencelock migrate")
+		return errors.New("the tables that fencelock needs are missing or out of date; create them with: fencelock migrate")
 	}
 	return err
 }

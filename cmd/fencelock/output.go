@@ -3,11 +3,12 @@
 package main
 
 import (
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,8 +22,9 @@ type output struct {
 	quiet   bool     // print only errors; do not report that somebody else holds the lock
 	secrets []string // never printed
 
-	mu      sync.Mutex
-	printed chan struct{} // closed when the latest message has been printed; nil before the first one
+	mu        sync.Mutex
+	ambiguity string        // see withhold
+	printed   chan struct{} // closed when the latest message has been printed; nil before the first one
 }
 
 // printWait limits how long a command waits at its end until somebody reads its messages.
@@ -40,6 +42,9 @@ func (o *output) report(err error) int {
 		return int(e)
 	case !errors.As(err, &f):
 		f = failure{exitUsage, err}
+	}
+	if errors.Is(err, fencelock.ErrHeld) || missingTables(err) { // the server has let us in
+		o.withhold("")
 	}
 	if !o.quiet || !errors.Is(err, fencelock.ErrHeld) {
 		o.fail(f.code, explainTables(f.error))
@@ -71,9 +76,10 @@ func (o *output) warn(err error) {
 func (o *output) fail(code int, err error) { o.error(fields{"event": "error", "code": code}, err) }
 
 func (o *output) error(f fields, err error) {
-	text := o.hide(renameTTL(err.Error()))
+	text := renameTTL(o.hide(err.Error()))
 	if !o.json {
-		o.print("fencelock: " + strings.TrimPrefix(text, "fencelock: "))
+		text = strings.NewReplacer(":\n\t", ": ", "\n\t", "; ").Replace(text) // pgx has a line for each host
+		o.print("fencelock: " + oneLine(strings.TrimPrefix(text, "fencelock: ")))
 		return
 	}
 	f["error"] = text
@@ -87,13 +93,7 @@ func renameTTL(text string) string {
 	return strings.ReplaceAll(optionTTL.ReplaceAllString(text, "--ttl $1"), "the option TTL", "--ttl")
 }
 
-func (o *output) line(f fields) {
-	text, err := json.Marshal(f)
-	if err != nil {
-		panic(err)
-	}
-	o.print(string(text))
-}
+func (o *output) line(f fields) { o.print(f.String()) }
 
 // print prints a line in the background. After Ctrl-S, or if a pipe is full, that can take forever. Meanwhile, signals and
 // a lost lock must still reach the program.
@@ -125,9 +125,22 @@ func (o *output) wait() {
 	}
 }
 
+// withhold replaces the text of all further errors by the ambiguity of a URL, unless that is empty.
+func (o *output) withhold(ambiguity string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.ambiguity = ambiguity
+}
+
 // hide removes secrets from a text, because some clients quote the URL in their errors.
 func (o *output) hide(text string) string {
-	for _, s := range o.secrets {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.ambiguity != "" {
+		return "the request has failed, and the reason is not shown because it might quote a password: " + o.ambiguity
+	}
+	// The longest goes first. Otherwise a secret that contains another one would be left in pieces.
+	for _, s := range slices.SortedFunc(slices.Values(o.secrets), func(a, b string) int { return cmp.Compare(len(b), len(a)) }) {
 		text = strings.ReplaceAll(text, s, "xxxxx")
 	}
 	return text

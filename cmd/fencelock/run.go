@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 func runFlags(out *output) []cli.Flag {
@@ -34,6 +35,10 @@ func runFlags(out *output) []cli.Flag {
 
 // runJob holds a lock while a program runs. Its error has the exit code.
 func runJob(ctx context.Context, c *cli.Command, out *output, argv []string) error {
+	// The URL comes first: if the shell has split it at a blank, the "program" is a part of the password.
+	if _, err := parse(c.String("on")); err != nil && !errors.Is(err, errNoURL) {
+		return err
+	}
 	if _, err := lookUp(argv); err != nil { // before anybody waits for the lock
 		return err
 	}
@@ -70,12 +75,19 @@ func runJob(ctx context.Context, c *cli.Command, out *output, argv []string) err
 	if err != nil {
 		return err
 	}
+	out.withhold("")               // the server has let us in
 	wait += c.Duration("min-hold") // if the lock would end with this process, Close waits until the time is over
 	out.note("acquired", fields{"name": lock.Name(), "token": lock.Token().String(), "waited_ms": time.Since(start).Milliseconds()})
 	start = time.Now()
 	code, err := hold(c, out, lock, terminal, argv, signals)
 	ran := time.Since(start)
-	release(out, lock, &code)
+	releasing := context.Background()
+	if err != nil {
+		// Otherwise a program that cannot start on this machine would not run on any other machine either.
+		releasing = option.CancelMinHold(releasing)
+	}
+	release(releasing, out, lock, &code)
+	out.note("released", fields{"name": lock.Name(), "token": lock.Token().String(), "held_ms": time.Since(start).Milliseconds(), "code": code})
 	out.note("ended", fields{"name": lock.Name(), "token": lock.Token().String(), "ran_ms": ran.Milliseconds(), "code": code})
 	if err != nil {
 		return err
@@ -170,7 +182,7 @@ func acquire(ctx context.Context, b backend, c *cli.Command, r *retrier, signals
 		case errors.Is(err, fencelock.ErrHeld):
 			return nil, failure{c.Int("busy-code"), err}
 		case err != nil:
-			return nil, failure{exitUnreachable, err}
+			return nil, refusal(err)
 		}
 		return lock, nil
 	}
@@ -181,20 +193,11 @@ func acquire(ctx context.Context, b backend, c *cli.Command, r *retrier, signals
 	var interrupted exit
 	if errors.As(context.Cause(ctx), &interrupted) {
 		if err == nil { // the signal came too late
-			cancelMinHold(lock)
-			_ = lock.Release(context.Background())
+			_ = lock.Release(option.CancelMinHold(context.Background()))
 		}
 		return nil, interrupted
 	}
 	return lock, err
-}
-
-// cancelMinHold lets the next release free the lock at once, because the program has not run. Otherwise a program that cannot
-// start on this machine would not run on any other machine either.
-func cancelMinHold(lock fencelock.Lock) {
-	if unused, ok := lock.(interface{ CancelMinHold() }); ok {
-		unused.CancelMinHold()
-	}
 }
 
 // untilSignal returns a context that ends when a signal arrives that ends programs. Its cause is then
@@ -222,11 +225,10 @@ func untilSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Conte
 	}
 }
 
-// hold runs the program until it has ended.
+// hold runs the program until it has ended. It returns an error only if the program could not start.
 func hold(c *cli.Command, out *output, lock fencelock.Lock, terminal terminal, argv []string, signals <-chan os.Signal) (code int, _ error) {
 	j, err := startJob(terminal, c.Duration("grace"), argv, environment(lock))
 	if err != nil {
-		cancelMinHold(lock)
 		return exitNotRunnable, failure{exitNotRunnable, err}
 	}
 	var over <-chan time.Time
@@ -254,7 +256,6 @@ func hold(c *cli.Command, out *output, lock fencelock.Lock, terminal terminal, a
 		case guard := <-j.ended:
 			ended := j.exitCode(guard)
 			if reason := j.startError(); reason != "" {
-				cancelMinHold(lock)
 				return ended, failure{ended, errors.New(reason)}
 			}
 			if code == 0 {
@@ -265,20 +266,20 @@ func hold(c *cli.Command, out *output, lock fencelock.Lock, terminal terminal, a
 	}
 }
 
-// environment is our own environment with the lock, and without the URL of the servers: it may
-// contain a password, and the program does not need it.
+// environment is our own environment with the lock. FENCELOCK_ON stays, for a fencelock inside the
+// program, unless it may contain a password.
 func environment(lock fencelock.Lock) []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
-		key, _, _ := strings.Cut(v, "=")
-		return key == "FENCELOCK_ON" || key == "FENCELOCK_NAME" || key == "FENCELOCK_TOKEN"
+		key, value, _ := strings.Cut(v, "=")
+		return key == "FENCELOCK_ON" && mayHaveSecret(value) || key == "FENCELOCK_NAME" || key == "FENCELOCK_TOKEN"
 	})
 	return append(env, "FENCELOCK_NAME="+lock.Name(), "FENCELOCK_TOKEN="+lock.Token().String())
 }
 
 // release gives up the lock. If it turns out only now that the lock was lost, the exit code says so.
 // If the server does not answer, it deletes the lock when the TTL is over.
-func release(out *output, lock fencelock.Lock, code *int) {
-	ctx, cancel := context.WithTimeout(context.Background(), defTimeout)
+func release(ctx context.Context, out *output, lock fencelock.Lock, code *int) {
+	ctx, cancel := context.WithTimeout(ctx, defTimeout)
 	defer cancel()
 	err := lock.Release(ctx)
 	switch {

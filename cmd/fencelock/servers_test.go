@@ -45,7 +45,11 @@ func postgres(t *testing.T, scheme string) string {
 }
 
 func mariaDB(t *testing.T, scheme string) string {
-	c, err := sqldriver.ParseDSN(testserver.SharedMySQL(t).NewDatabase(t).DSN())
+	return mysqlURL(t, scheme, testserver.SharedMySQL(t).NewDatabase(t))
+}
+
+func mysqlURL(t *testing.T, scheme string, db *testserver.MySQL) string {
+	c, err := sqldriver.ParseDSN(db.DSN())
 	require.NoError(t, err)
 	return fmt.Sprintf("%s://%s:%s@%s/%s", scheme, c.User, c.Passwd, c.Addr, c.DBName)
 }
@@ -73,10 +77,9 @@ func testCommands(t *testing.T, kind, on string) {
 		do(exitUnreachable, append([]string{"run", "--name", name}, script("echo ran")...)...) // no tables
 		fallthrough
 	case strings.HasPrefix(kind, "postgres"), strings.HasPrefix(kind, "mysql"):
-		do(0, "migrate")
-	case kind == "redis":
-		do(exitUsage, "migrate")
+		require.Regexp(t, `^\{"steps":\[".+"\],"up_to_date":true\}\n$`, do(0, "migrate", "--json"))
 	}
+	require.Equal(t, "nothing to migrate\n", do(0, "migrate", "--prefix", testserver.Prefix(t)))
 	c := fence(t, env, append([]string{"run", "--name", name, "--ttl", "4s"},
 		script(`exec 2>/dev/null; trap 'exit 5' TERM; echo $FENCELOCK_TOKEN; `+idle)...)...)
 	var token int64

@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -59,7 +58,7 @@ func ask(ctx context.Context, c *cli.Command, out *output, f func(ctx context.Co
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
 	if err := f(ctx, b, c.String("name")); err != nil {
-		return failure{exitUnreachable, err}
+		return refusal(err)
 	}
 	return nil
 }
@@ -131,10 +130,11 @@ func printStatus(w io.Writer, asJSON bool, name string, s fencelock.Status) erro
 		if s.Waiters >= 0 {
 			f["waiters"] = s.Waiters
 		}
-		return json.NewEncoder(w).Encode(f)
+		_, err := fmt.Fprintln(w, f)
+		return err
 	}
 	row := func(what, text string) { fmt.Fprintf(w, "%-9s %s\n", what, text) }
-	row("name", name)
+	row("name", asText(name))
 	switch {
 	case s.Held && s.For > 0:
 		row("held", fmt.Sprintf("yes, expires in %v unless renewed", s.For.Round(time.Millisecond)))
@@ -144,7 +144,7 @@ func printStatus(w io.Writer, asJSON bool, name string, s fencelock.Status) erro
 		row("held", "no")
 	}
 	if s.Holder != "" {
-		row("holder", s.Holder)
+		row("holder", asText(s.Holder))
 	}
 	if s.Shared > 0 {
 		row("shared", fmt.Sprintf("by %d", s.Shared))
@@ -160,27 +160,6 @@ func printStatus(w io.Writer, asJSON bool, name string, s fencelock.Status) erro
 	}
 	if s.Waiters >= 0 {
 		row("waiters", fmt.Sprint(s.Waiters))
-	}
-	return nil
-}
-
-// migrate creates the tables of a database.
-func migrate(ctx context.Context, c *cli.Command, out *output) error {
-	if err := noArguments(c); err != nil {
-		return err
-	}
-	b, err := open(c.String("on"), out)
-	if err != nil {
-		return err
-	}
-	defer b.close(context.Background(), closeWait)
-	if b.migrate == nil {
-		return errors.New("only PostgreSQL and MySQL need tables; there is nothing to create for these servers")
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
-	defer cancel()
-	if err := b.migrate(ctx); err != nil {
-		return failure{exitUnreachable, err}
 	}
 	return nil
 }

@@ -186,10 +186,15 @@ func TestCtrlCEndsTheScriptToo(t *testing.T) {
 func TestCtrlZ(t *testing.T) {
 	t.Parallel()
 	c := somewhere(t).console("-i")
-	c.press("$RUN -- sh -c 'echo ready; read answer; echo \"got $answer\"'\n")
-	c.see("ready")
+	c.press("$RUN -- sh -c 'echo job pid\\ $$; read answer; echo \"got $answer\"'\n")
+	job := c.number("job pid ")
 	c.press(ctrlZ)
 	testlock.Eventually(t, func() bool { return strings.Contains(c.text(), "Stopped") }, "the shell has noticed")
+	// The shell sees only fencelock stop. Until the job has stopped too, it would read our keys.
+	testlock.Eventually(t, func() bool {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", job))
+		return strings.Contains(string(stat), ") T ")
+	}, "the job has stopped")
 	c.press("fg\n")
 	c.press("yes\n")
 	c.see("got yes")

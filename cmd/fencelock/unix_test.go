@@ -250,15 +250,6 @@ func TestTryAndWaitEndIfTheServerDoesNotAnswer(t *testing.T) {
 	require.NotEmpty(t, stderr)
 }
 
-// The URL of the servers can contain a password.
-func TestTheProgramDoesNotSeeTheURL(t *testing.T) {
-	t.Parallel()
-	code, stdout, stderr := somewhere(t).fence("run", "--", "env").wait()
-	require.Zero(t, code, stderr)
-	require.Contains(t, stdout, "FENCELOCK_TOKEN=")
-	require.NotContains(t, stdout, "FENCELOCK_ON")
-}
-
 // Cron sets only a few variables, and there is no terminal.
 func TestEmptyEnvironment(t *testing.T) {
 	t.Parallel()

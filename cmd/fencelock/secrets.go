@@ -1,0 +1,96 @@
+//go:build unix
+
+package main
+
+import (
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Three rules keep passwords out of messages:
+//
+//  1. The errors of parse quote nothing but the scheme.
+//  2. Clients get a password whole and escaped, so they can only quote it whole. Then output.hide
+//     finds it.
+//  3. If we cannot be sure where a password ends, no client's error is printed at all; see
+//     address.ambiguity.
+
+const secretWords = `(?i:passw|secret|token)`
+
+var (
+	secretKey       = regexp.MustCompile(secretWords)
+	secretParameter = regexp.MustCompile(`[?&]\w*` + secretWords + `\w*=`)
+)
+
+// usualKeys are parameters that nobody would take for the rest of a password.
+var usualKeys = []string{
+	"application_name", "connect_timeout", "dbname", "host", "password", "port", "sentinel_password", "sentinel_username",
+	"sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "target_session_attrs", "user",
+}
+
+// ambiguityOfQuery says whether what follows a password in the query could be a part of it.
+func ambiguityOfQuery(query string) string {
+	afterSecret := false
+	for pair := range strings.SplitSeq(query, "&") {
+		key, _, _ := strings.Cut(pair, "=")
+		if afterSecret && !slices.Contains(usualKeys, key) {
+			return "the URL has an & after a password; in a password, write & as %26, and make the password the last parameter"
+		}
+		afterSecret = afterSecret || secretKey.MatchString(key)
+	}
+	return ""
+}
+
+// secrets returns the passwords in the URL, in all forms in which an error could quote them.
+func (a address) secrets() (all []string) {
+	add := func(s string) {
+		if s != "" {
+			all = append(all, s, unquoted(s), url.QueryEscape(s), url.PathEscape(s), url.UserPassword("", s).String()[1:])
+		}
+	}
+	password, _ := a.user.Password()
+	add(password)
+	_, query, _ := strings.Cut(a.tail, "?")
+	for pair := range strings.SplitSeq(query, "&") {
+		rawKey, written, _ := strings.Cut(pair, "=")
+		if key, _ := url.QueryUnescape(rawKey); secretKey.MatchString(key) { // parse has checked the escapes
+			value, _ := url.QueryUnescape(written)
+			add(written)
+			add(value)
+		}
+	}
+	return all
+}
+
+// unquoted returns s as the verb %q prints it, without the quotes.
+func unquoted(s string) string {
+	quoted := strconv.Quote(s)
+	return quoted[1 : len(quoted)-1]
+}
+
+// mayHaveSecret reports false only if text is a URL that surely contains no password.
+func mayHaveSecret(text string) bool {
+	a, err := parse(text)
+	if err != nil || a.ambiguity != "" || len(a.secrets()) > 0 {
+		return true
+	}
+	_, hasPassword := a.user.Password()
+	return strings.HasPrefix(a.scheme, "redis") && a.user != nil && !hasPassword // redis-cli reads redis://PASSWORD@HOST
+}
+
+// misplacedSecrets returns the arguments that look like a URL with a password. If one stands in the
+// wrong place, such as that of the program, an error would quote it.
+func misplacedSecrets(args []string) (all []string) {
+	for _, arg := range args {
+		if strings.HasPrefix(arg, "-") {
+			_, arg, _ = strings.Cut(arg, "=")
+		}
+		if strings.Contains(arg, ":") && (strings.Contains(arg, "@") || secretParameter.MatchString(arg)) {
+			all = append(all, arg, unquoted(arg))
+		}
+	}
+	return all
+}
