@@ -15,6 +15,7 @@ func TestConformanceOfACluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
+	t.Parallel()
 	conform(t, testserver.EtcdCluster(t).Members...)
 }
 
@@ -23,6 +24,7 @@ func TestCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
+	t.Parallel()
 	e := testserver.EtcdCluster(t)
 	t.Run("Fence", func(t *testing.T) { fences(t, e.Addrs()) })
 

@@ -15,8 +15,8 @@ import (
 	"github.com/fencelock/fencelock/locktest"
 )
 
-// Not parallel: other tests' goroutines would be taken for those of an idle Locker.
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	conform(t, testserver.StartEtcd(t))
 }
 
@@ -26,7 +26,7 @@ func conform(t *testing.T, members ...*testserver.Etcd) {
 		addrs = append(addrs, e.Addr())
 	}
 	c := client(t, addrs...)
-	forbidden := testserver.StartEtcd(t)
+	forbidden := testserver.StartEtcd(t, testserver.EtcdCheapPasswords)
 	forbidden.RequirePassword("other/")
 	broken := loggedIn(t, forbidden, testserver.EtcdUser)
 	open := func(t testing.TB, addrs []string, opts []fencelock.Option) locktest.Locker {
@@ -35,7 +35,9 @@ func conform(t *testing.T, members ...*testserver.Etcd) {
 		return l
 	}
 	locktest.Run(t, locktest.Backend{
-		Queues: true,
+		Queues:   true,
+		Scope:    locktest.ScopeDriver,
+		Features: locktest.MinHold | locktest.Holder | locktest.Shared,
 		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
 			l, err := etcd.New(connected(t, addrs), opts...)
 			require.NoError(t, err)

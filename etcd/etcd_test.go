@@ -38,6 +38,7 @@ func TestTTLIsWhatTheClusterGrants(t *testing.T) {
 // A Locker that is never idle, and is asked for ever other TTLs, does not keep a
 // lease and a goroutine for each.
 func TestALeaseThatNobodyUsesEndsWhileOthersAreInUse(t *testing.T) {
+	t.Parallel()
 	l := open(t, one(testserver.SharedEtcd(t)))
 	kept := acquire(t, l, t.Name()+"/kept")
 	release(t, acquire(t, l, t.Name(), fencelock.TTL(time.Second)))
@@ -111,10 +112,7 @@ func TestRequests(t *testing.T) {
 	release(t, acquire(t, other, "n"))
 	count := func(f func()) (txns, others int) {
 		sum := func() (txns, others int) {
-			for _, kind := range []string{"Range", "Put", "DeleteRange", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "Watch"} {
-				others += received(e, kind)
-			}
-			return received(e, "Txn"), others
+			return received(e, "Txn"), received(e, "Range", "Put", "DeleteRange", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "Watch")
 		}
 		txnsBefore, othersBefore := sum()
 		f()
@@ -144,9 +142,13 @@ func TestRequests(t *testing.T) {
 	release(t, lock)
 }
 
-// received counts the requests of a kind that a server has had.
-func received(e *testserver.Etcd, kind string) int {
-	return e.Metric("grpc_server_msg_received_total", `grpc_method="`+kind+`"`)
+// received counts the requests of these kinds that a server has had.
+func received(e *testserver.Etcd, kinds ...string) int {
+	var labels []string
+	for _, kind := range kinds {
+		labels = append(labels, `grpc_method="`+kind+`"`)
+	}
+	return e.Metric("grpc_server_msg_received_total", labels...)
 }
 
 func revisionOf(t *testing.T, c *clientv3.Client) int64 {
@@ -183,11 +185,11 @@ func TestKeysAreUsedAgain(t *testing.T) {
 // A renewal asks for the keys of all locks, in several batches if there are many.
 func TestRenewalsNoticeDeletedKeys(t *testing.T) {
 	t.Parallel()
-	e := testserver.StartEtcd(t)
+	e := testserver.SharedEtcd(t)
 	l, c := open(t, one(e), fencelock.TTL(5*time.Second)), client(t, e.Addr())
 	var locks []fencelock.Lock
 	for i := range 250 {
-		locks = append(locks, acquire(t, l, fmt.Sprint(i)))
+		locks = append(locks, acquire(t, l, fmt.Sprint(t.Name(), i)))
 	}
 	for i, lock := range locks {
 		if i%50 == 0 {
@@ -223,6 +225,7 @@ func deleteKey(t *testing.T, c *clientv3.Client, key string) {
 }
 
 func TestAWaiterWhoseKeyIsDeletedQueuesAgain(t *testing.T) {
+	t.Parallel()
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
 	lock := acquire(t, open(t, one(e)), name)
@@ -239,6 +242,7 @@ func TestAWaiterWhoseKeyIsDeletedQueuesAgain(t *testing.T) {
 
 // A waiter whose lease is gone must not take the lock by a key that does not exist any more.
 func TestAWaiterWhoseLeaseIsGoneQueuesAgain(t *testing.T) {
+	t.Parallel()
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
 	lock := acquire(t, open(t, one(e)), name)
@@ -256,6 +260,7 @@ func TestAWaiterWhoseLeaseIsGoneQueuesAgain(t *testing.T) {
 
 // If somebody revokes the lease, its locks are lost, and later acquires work.
 func TestALeaseThatWasRevokedIsReplaced(t *testing.T) {
+	t.Parallel()
 	e := testserver.SharedEtcd(t)
 	l, c, name := open(t, one(e), fencelock.TTL(3*time.Second)), client(t, e.Addr()), t.Name()
 	revoke := func() {

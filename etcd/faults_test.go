@@ -12,7 +12,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -26,10 +25,7 @@ import (
 // tapped returns a Locker whose client does more, or less, than it should.
 func tapped(t *testing.T, e *testserver.Etcd, tap grpc.DialOption, opts ...fencelock.Option) *etcd.Locker {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: one(e), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{tap}})
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = c.Close() })
-	l, err := etcd.New(c, opts...)
+	l, err := etcd.New(configured(t, clientv3.Config{Endpoints: one(e), DialOptions: []grpc.DialOption{tap}}), opts...)
 	return testlock.Open(t, l, err)
 }
 
@@ -116,13 +112,13 @@ func TestALateReplyDoesNotConfirmALaterHeartbeat(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second
 	late := lateReply{heartbeats: new(atomic.Int32), second: make(chan struct{})}
-	l := tapped(t, testserver.StartEtcd(t), grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
+	l := tapped(t, testserver.SharedEtcd(t), grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
 		cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
 	) (grpc.ClientStream, error) {
 		s, err := open(ctx, desc, cc, method, opts...)
 		return lateReply{s, late.heartbeats, late.second}, err
 	}), fencelock.TTL(ttl))
-	lock := acquire(t, l, "n")
+	lock := acquire(t, l, t.Name())
 	expiry := time.Now().Add(ttl)
 	eventually(t, func() bool {
 		now, valid := time.Now(), lock.Valid() // in this order, because Valid subtracts a later time
@@ -190,18 +186,18 @@ func TestALateRequestIsRefusedAfterTheLockWasTaken(t *testing.T) {
 func TestARepeatedRequestForASharedLockChangesNothing(t *testing.T) {
 	t.Parallel()
 	var lost, renewed atomic.Bool
-	l := tapped(t, testserver.StartEtcd(t), grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, answer any,
+	l := tapped(t, testserver.SharedEtcd(t), grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, answer any,
 		cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption,
 	) error {
 		err := call(ctx, method, request, answer, cc, opts...)
-		if txn, ok := request.(*pb.TxnRequest); ok && writes(txn, etcd.QueuePrefix("fencelock/n")) && !lost.Swap(true) {
+		if txn, ok := request.(*pb.TxnRequest); ok && writes(txn, etcd.QueuePrefix("fencelock/"+t.Name())) && !lost.Swap(true) {
 			return status.Error(codes.Unavailable, "the reply is lost")
 		}
 		return err
 	}), fencelock.TTL(3*time.Second), fencelock.Observe(func(_ context.Context, event fencelock.Event) {
 		renewed.Store(renewed.Load() || event.Kind == fencelock.EventRenew)
 	}))
-	lock, err := l.TryAcquire(long(t), "n", fencelock.Shared())
+	lock, err := l.TryAcquire(long(t), t.Name(), fencelock.Shared())
 	require.NoError(t, err)
 	eventually(t, func() bool { return renewed.Load() || lock.Err() != nil }, "renewed or lost")
 	require.NoError(t, lock.Err())
@@ -253,6 +249,7 @@ func deletes(txn *pb.TxnRequest, name string) bool {
 // The key of a waiter is deleted by hand. The waiter deletes it as well, to be sure, and that request reaches the server when
 // the waiter has a new key.
 func TestALateDeleteSparesTheNextKeyOfTheSameWaiter(t *testing.T) {
+	t.Parallel()
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
 	come, result := make(chan struct{}), make(chan *pb.TxnResponse, 1)
@@ -275,6 +272,7 @@ func TestALateDeleteSparesTheNextKeyOfTheSameWaiter(t *testing.T) {
 // The server refuses to delete a key for longer than the TTL. The lease does not expire in the meantime, because the same
 // Locker has another lock.
 func TestAKeyIsDeletedEvenAfterTheTTL(t *testing.T) {
+	t.Parallel()
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
 	const ttl = time.Second
@@ -343,6 +341,7 @@ func TestARepeatedReleaseSparesTheNextHold(t *testing.T) {
 
 // While a cluster has no leader, it refuses requests at once. That says nothing about how long an answer may take.
 func TestManyRefusalsDoNotChangeTheTimeout(t *testing.T) {
+	t.Parallel()
 	const refusals = 64 // if each of them doubled the timeout, it would overflow to zero
 	var txns atomic.Int32
 	l := tapped(t, testserver.SharedEtcd(t), grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, answer any,

@@ -39,6 +39,8 @@ func fences(t *testing.T, addrs []string) {
 	})
 }
 
+func TestFencesAndTokens(t *testing.T) { fences(t, one(testserver.SharedEtcd(t))) }
+
 func TestFenceAndDataChangeTogether(t *testing.T) {
 	e := testserver.SharedEtcd(t)
 	ctx, c, prefix := context.Background(), client(t, e.Addr()), testserver.Prefix(t)
@@ -124,6 +126,7 @@ func TestAnAbandonedWriteDoesNotOverwriteALaterOne(t *testing.T) {
 
 // A check costs one trip.
 func TestRequestsOfAFence(t *testing.T) {
+	t.Parallel()
 	e := testserver.StartEtcd(t)
 	f, err := etcd.NewFence(client(t, e.Addr()))
 	require.NoError(t, err)

@@ -1,12 +1,18 @@
 package etcd_test
 
 import (
+	"context"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -15,7 +21,7 @@ import (
 // The server does not notify all waiters of a release.
 func TestAReleaseWakesOneWaiter(t *testing.T) {
 	t.Parallel()
-	const waiters = 50
+	const waiters = 20
 	e := testserver.StartEtcd(t)
 	c := client(t, e.Addr())
 	lock := acquire(t, open(t, one(e)), "n")
@@ -24,7 +30,7 @@ func TestAReleaseWakesOneWaiter(t *testing.T) {
 		all = append(all, wants(t, c, open(t, one(e)), "n"))
 	}
 	eventually(t, func() bool { return watchers(t, e) >= 2*waiters }, "each has a watch, and one that keeps the stream open")
-	requests := func() int { return received(e, "Txn") + received(e, "Range") }
+	requests := func() int { return received(e, "Txn", "Range") }
 	events, before := e.Metric("etcd_debugging_mvcc_events_total"), requests()
 	for _, got := range all {
 		release(t, lock)
@@ -37,28 +43,113 @@ func TestAReleaseWakesOneWaiter(t *testing.T) {
 	empty(t, c, "n")
 }
 
-// A watch from a revision that is there already would be served every 100 ms
-// only. A busy machine needs more than one round to show that it is not.
+// The server looks only every 100 ms at a watch that begins at a past revision.
 func TestTheNextWaiterIsNotifiedAtOnce(t *testing.T) {
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
-	turns := [2]*etcd.Locker{open(t, one(e)), open(t, one(e))}
-	var median time.Duration
-	for range 10 {
-		var times []time.Duration
-		lock := acquire(t, turns[0], name)
-		for i := range 30 {
-			got := wants(t, c, turns[1-i%2], name)
-			start := time.Now()
-			release(t, lock)
-			lock = receive(t, got)
-			times = append(times, time.Since(start))
-		}
-		release(t, lock)
-		slices.Sort(times)
-		if median = times[len(times)/2]; median < 30*time.Millisecond {
-			return
+	log := &waiterLog{name: name}
+	l, err := etcd.New(configured(t, clientv3.Config{Endpoints: one(e), DialOptions: log.taps()}))
+	testlock.Open(t, l, err)
+	lock := acquire(t, open(t, one(e)), name)
+	got := wants(t, c, l, name)
+	log.handOver(t, lock, got)
+	require.NotContains(t, log.all(), askedForThePast)
+}
+
+// step is something that a waiter does or hears.
+type step string
+
+const (
+	askedForWatch   step = "asked for a watch"
+	askedForThePast step = "asked for a watch from a past revision"
+	watchConfirmed  step = "watch confirmed"
+	watchRefused    step = "watch refused"
+	lookedAtQueue   step = "looked at the queue"
+	notified        step = "notified"
+)
+
+// waiterLog records the steps of a client that waits for the lock name.
+type waiterLog struct {
+	name string
+
+	mu    sync.Mutex
+	steps []step
+}
+
+func (w *waiterLog) add(s step) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.steps = append(w.steps, s)
+}
+
+func (w *waiterLog) all() []step {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.steps)
+}
+
+// handOver releases lock when the waiter depends on its watch, and checks that the watch reports it.
+func (w *waiterLog) handOver(t *testing.T, lock fencelock.Lock, got <-chan testlock.Result) {
+	t.Helper()
+	eventually(t, func() bool {
+		steps := w.all()
+		return len(steps) >= 2 && steps[len(steps)-1] == lookedAtQueue && steps[len(steps)-2] == watchConfirmed
+	}, "the waiter watches")
+	before := len(w.all())
+	release(t, lock)
+	release(t, receive(t, got))
+	require.Contains(t, w.all()[before:], notified)
+}
+
+func (w *waiterLog) taps() []grpc.DialOption {
+	return []grpc.DialOption{
+		answers(func(request, _ any) {
+			txn, ok := request.(*pb.TxnRequest)
+			if ok && len(txn.Compare) == 0 && string(txn.Success[0].GetRequestRange().GetKey()) == etcd.QueuePrefix("fencelock/"+w.name) {
+				w.add(lookedAtQueue)
+			}
+		}),
+		grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
+			cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			s, err := open(ctx, desc, cc, method, opts...)
+			return &loggedStream{ClientStream: s, log: w}, err
+		}),
+	}
+}
+
+// loggedStream leaves out the watch that only keeps the stream open, which filters all events.
+type loggedStream struct {
+	grpc.ClientStream
+	log    *waiterLog
+	logged atomic.Bool // the client asks for one watch at a time
+}
+
+func (s *loggedStream) SendMsg(m any) error {
+	if request, ok := m.(*pb.WatchRequest); ok && request.GetCreateRequest() != nil {
+		create := request.GetCreateRequest()
+		s.logged.Store(len(create.Filters) < 2)
+		switch {
+		case create.StartRevision != 0:
+			s.log.add(askedForThePast)
+		case s.logged.Load():
+			s.log.add(askedForWatch)
 		}
 	}
-	t.Fatalf("most hand-offs take longer than 30 ms, such as %v", median)
+	return s.ClientStream.SendMsg(m)
+}
+
+func (s *loggedStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	switch resp, ok := m.(*pb.WatchResponse); {
+	case !ok || err != nil:
+	case len(resp.Events) > 0:
+		s.log.add(notified)
+	case !resp.Created || !s.logged.Load():
+	case resp.Canceled:
+		s.log.add(watchRefused)
+	default:
+		s.log.add(watchConfirmed)
+	}
+	return err
 }

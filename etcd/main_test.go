@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"context"
+	"flag"
 	"os"
 	"slices"
 	"strings"
@@ -31,6 +32,8 @@ func TestMain(m *testing.M) {
 		}
 		return etcd.New(c, opts...)
 	})
+	// Most tests wait for a server, so more of them can run at a time than there are processors.
+	_ = flag.Set("test.parallel", "12")
 	registerWorkers()
 	testserver.Main(m)
 }
@@ -54,6 +57,16 @@ func dial(addrs []string) (*clientv3.Client, error) {
 func client(t testing.TB, addrs ...string) *clientv3.Client {
 	t.Helper()
 	c, err := dial(addrs)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// configured returns a client that is closed with the test.
+func configured(t testing.TB, config clientv3.Config) *clientv3.Client {
+	t.Helper()
+	config.Logger = zap.NewNop()
+	c, err := clientv3.New(config)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c

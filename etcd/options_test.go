@@ -18,6 +18,7 @@ import (
 
 // A kept lock has the key that its session would use next for the same name. A later call must not take it for its own.
 func TestAKeptLockKeepsItsOwnProcessOut(t *testing.T) {
+	t.Parallel()
 	const hold = 3 * time.Second
 	e := testserver.SharedEtcd(t)
 	l, c, name := open(t, one(e)), client(t, e.Addr()), t.Name()
@@ -39,6 +40,7 @@ func TestAKeptLockKeepsItsOwnProcessOut(t *testing.T) {
 
 // The server keeps the lock, but its reply gets lost. The repeated request must neither fail nor change the key again.
 func TestALockIsKeptAlthoughTheReplyIsLost(t *testing.T) {
+	t.Parallel()
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
 	var lose atomic.Bool

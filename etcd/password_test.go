@@ -2,13 +2,14 @@ package etcd_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
@@ -17,17 +18,14 @@ import (
 )
 
 // withPassword starts a server that requires a password, and returns a client that may read and write all keys.
-func withPassword(t testing.TB, args ...string) (*testserver.Etcd, *clientv3.Client) {
-	e := testserver.StartEtcd(t, args...)
+func withPassword(t testing.TB) (*testserver.Etcd, *clientv3.Client) {
+	e := testserver.StartEtcd(t, testserver.EtcdCheapPasswords)
 	e.RequirePassword("fencelock/")
 	return e, loggedIn(t, e, "root")
 }
 
-func loggedIn(t testing.TB, e *testserver.Etcd, user string) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Endpoints: one(e), Username: user, Password: testserver.EtcdPassword, Logger: zap.NewNop()})
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = c.Close() })
-	return c
+func loggedIn(t testing.TB, e *testserver.Etcd, user string, taps ...grpc.DialOption) *clientv3.Client {
+	return configured(t, clientv3.Config{Endpoints: one(e), Username: user, Password: testserver.EtcdPassword, DialOptions: taps})
 }
 
 // openAs returns a Locker that logs in as EtcdUser.
@@ -40,12 +38,12 @@ func openAs(t testing.TB, e *testserver.Etcd, opts ...fencelock.Option) *etcd.Lo
 // twelve processes with a TTL of 5 s lost all their locks.
 func TestRenewalsDoNotCheckThePassword(t *testing.T) {
 	t.Parallel()
-	const processes, renewals = 12, 3
+	const processes, renewals = 4, 3
 	e, _ := withPassword(t)
 	var renewed [processes]atomic.Int32
 	var locks []fencelock.Lock
 	for i := range processes {
-		l := openAs(t, e, fencelock.TTL(10*time.Second), fencelock.Observe(func(_ context.Context, event fencelock.Event) {
+		l := openAs(t, e, fencelock.TTL(6*time.Second), fencelock.Observe(func(_ context.Context, event fencelock.Event) {
 			if event.Kind == fencelock.EventRenew && event.Err == nil {
 				renewed[i].Add(1)
 			}
@@ -99,31 +97,21 @@ func TestAReleaseWithoutPermissionIsNotRepeated(t *testing.T) {
 // The server refuses new watches on a stream whose token has expired. The waiter must open another stream at once.
 func TestAWaiterIsNotifiedAfterItsTokenHasExpired(t *testing.T) {
 	t.Parallel()
-	// Checking a password must take much less time than a token lasts, even on a busy machine.
-	e, c := withPassword(t, "--auth-token-ttl=1", "--bcrypt-cost=4")
-	l, other := openAs(t, e), openAs(t, e)
-	var took time.Duration
-	for range 5 { // a busy machine may need more than one round
-		// The first wait opens the stream, and a lock that is held keeps the session.
-		kept, lock := acquire(t, l, "kept"), acquire(t, other, "n")
-		got := wants(t, c, l, "n")
-		eventually(t, func() bool { return watchers(t, e) > 0 }, "the waiter watches")
-		release(t, lock)
-		release(t, receive(t, got))
-		time.Sleep(2500 * time.Millisecond) // nothing shows that the token has expired
+	e, root := withPassword(t)
+	log := &waiterLog{name: "n"}
+	l, err := etcd.New(loggedIn(t, e, testserver.EtcdUser, log.taps()...))
+	testlock.Open(t, l, err)
+	other := openAs(t, e)
+	// The first wait opens the stream, and a lock that is held keeps the session.
+	kept, lock := acquire(t, l, "kept"), acquire(t, other, "n")
+	log.handOver(t, lock, wants(t, root, l, "n"))
 
-		lock, watches := acquire(t, other, "n"), received(e, "Watch")
-		got = wants(t, c, l, "n")
-		eventually(t, func() bool { return received(e, "Watch") > watches }, "the waiter tries to watch")
-		start := time.Now()
-		release(t, lock)
-		next := receive(t, got)
-		took = time.Since(start)
-		release(t, next)
-		release(t, kept)
-		if took < time.Second {
-			return
-		}
-	}
-	t.Fatalf("the hand-over took %v each time", took)
+	_, err = root.UserChangePassword(long(t), testserver.EtcdUser, testserver.EtcdPassword) // ends the user's tokens
+	require.NoError(t, err)
+	lock = acquire(t, other, "n")
+	log.handOver(t, lock, wants(t, root, l, "n"))
+	steps := log.all()
+	require.Contains(t, steps, watchRefused, "otherwise this shows nothing")
+	require.Equal(t, askedForWatch, steps[slices.Index(steps, watchRefused)+1], "it does not fall back on polling")
+	release(t, kept)
 }

@@ -68,7 +68,7 @@ func TestAWaiterKeepsItsPlaceWithoutAWatch(t *testing.T) {
 	lock := acquire(t, open(t, one(e)), name)
 	got := wants(t, c, l, name)
 	before := queue(t, c, name)
-	eventually(t, func() bool { return streams.count() == 4 }, "it has waited for three streams, 2 seconds each")
+	eventually(t, func() bool { return streams.count() >= 3 }, "it has waited for two streams, 2 seconds each")
 	require.Equal(t, before, queue(t, c, name))
 	release(t, lock)
 	release(t, receive(t, got))

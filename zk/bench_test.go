@@ -23,8 +23,8 @@ func BenchmarkUncontended(b *testing.B) {
 		name string
 		f    func() []string
 	}{
-		{"single", func() []string { return one(testserver.StartZooKeeper(b, noReaping)) }},
-		{"ensemble", func() []string { return testserver.ZooKeeperEnsemble(b, noReaping).Addrs()[:1] }},
+		{"single", func() []string { return one(testserver.StartZooKeeper(b, testserver.NoReaping)) }},
+		{"ensemble", func() []string { return testserver.ZooKeeperEnsemble(b, testserver.NoReaping).Addrs()[:1] }},
 	} {
 		b.Run(start.name, func(b *testing.B) {
 			addrs := start.f()
@@ -45,7 +45,7 @@ func BenchmarkUncontended(b *testing.B) {
 func BenchmarkHotName(b *testing.B) {
 	for _, goroutines := range []int{1, 10} {
 		b.Run(fmt.Sprintf("4x%d", goroutines), func(b *testing.B) {
-			testlock.Fight(b, testserver.StartZooKeeper(b, noReaping).Addr(), goroutines)
+			testlock.Fight(b, testserver.StartZooKeeper(b, testserver.NoReaping).Addr(), goroutines)
 		})
 	}
 }

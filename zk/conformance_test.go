@@ -16,9 +16,9 @@ import (
 	"github.com/fencelock/fencelock/zk"
 )
 
-// Not parallel: other tests' goroutines would be taken for those of an idle Locker.
 func TestConformance(t *testing.T) {
-	z := testserver.StartZooKeeper(t, noReaping)
+	t.Parallel()
+	z := testserver.StartZooKeeper(t, testserver.NoReaping)
 	conform(t, []string{z.Addr()}, func() *testserver.ZooKeeper { return z })
 }
 
@@ -26,17 +26,14 @@ func TestConformanceOfAnEnsemble(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
-	e := testserver.ZooKeeperEnsemble(t, noReaping)
+	t.Parallel()
+	e := testserver.ZooKeeperEnsemble(t, testserver.NoReaping)
 	conform(t, e.Addrs(), e.Leader) // it may change on a machine that is busy enough
 }
 
-// noReaping keeps the server from changes of its own: it would remove empty
-// containers once a minute.
-const noReaping = "-Dznode.container.checkIntervalMs=3600000"
-
 func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) {
-	broken := testserver.StartZooKeeper(t)
-	forbid(t, broken)
+	broken := testserver.SharedZooKeeper(t)
+	forbidden := forbid(t, broken)
 	open := func(t testing.TB, addrs []string, opts []fencelock.Option) locktest.Locker {
 		l, err := zk.New(addrs, opts...)
 		if err != nil {
@@ -45,8 +42,10 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 		return l
 	}
 	locktest.Run(t, locktest.Backend{
-		Queues: true,
-		New:    func(t testing.TB, opts ...fencelock.Option) locktest.Locker { return open(t, addrs, opts) },
+		Queues:   true,
+		Scope:    locktest.ScopeDriver,
+		Features: locktest.MinHold | locktest.Holder | locktest.Shared,
+		New:      func(t testing.TB, opts ...fencelock.Option) locktest.Locker { return open(t, addrs, opts) },
 		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
 			var via links
 			for _, addr := range addrs {
@@ -60,7 +59,7 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 			return open(t, []string{p.Addr()}, opts)
 		},
 		Broken: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
-			return open(t, []string{broken.Addr()}, opts)
+			return open(t, one(broken), append([]fencelock.Option{forbidden}, opts...))
 		},
 		Delete: func(t testing.TB, name string) {
 			c, events, err := gozk.Connect(addrs, 20*time.Second, gozk.WithLogger(silent{}))
@@ -91,11 +90,12 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 	})
 }
 
-// forbid makes a server on which nobody may lock.
-func forbid(t testing.TB, z *testserver.ZooKeeper) {
-	c := client(t, z.Addr())
-	_, err := c.Create("/fencelock", nil, gozk.FlagPersistent, gozk.WorldACL(gozk.PermRead))
+// forbid returns a prefix under which nobody may lock.
+func forbid(t testing.TB, z *testserver.ZooKeeper) fencelock.Option {
+	prefix := testserver.Prefix(t)
+	_, err := client(t, z.Addr()).Create("/"+strings.TrimSuffix(prefix, "/"), nil, gozk.FlagPersistent, gozk.WorldACL(gozk.PermRead))
 	require.NoError(t, err)
+	return fencelock.Prefix(prefix)
 }
 
 // writes is the number of changes so far, those of sessions among them.

@@ -20,21 +20,7 @@ func TestEnsemble(t *testing.T) {
 	e := testserver.ZooKeeperEnsemble(t)
 	t.Run("Fence", func(t *testing.T) { fences(t, e.Addrs()) })
 
-	// The lock stays held while the ensemble elects a new leader. That needs an election
-	// within a second, which a busy machine may not achieve, so there are several rounds.
-	t.Run("LeaderKilledUnderAHeldLock", func(t *testing.T) {
-		for range 5 {
-			leader := e.Leader()
-			elected, err := killUnderAHeldLock(t, e, leader)
-			leader.Restart()
-			if err == nil {
-				return
-			}
-			require.Greater(t, elected, time.Second, err)
-			t.Logf("elected after %v: %v", elected, err)
-		}
-		t.Fatal("no election was quick enough")
-	})
+	t.Run("LeaderKilledUnderAHeldLock", func(t *testing.T) { killLeaderUnderAHeldLock(t, e) })
 
 	// Another member takes the session over in time, or the holder is notified.
 	t.Run("MemberOfTheSessionPaused", func(t *testing.T) {
@@ -59,33 +45,27 @@ func TestEnsemble(t *testing.T) {
 	})
 }
 
-// killUnderAHeldLock returns the time until there is another leader, and why a lock
-// that is held meanwhile is lost, if it is.
-func killUnderAHeldLock(t *testing.T, e *testserver.ZooKeepers, leader *testserver.ZooKeeper) (elected time.Duration, err error) {
-	const ttl = 5 * time.Second
+// The lock stays held while the ensemble elects a new leader.
+func killLeaderUnderAHeldLock(t *testing.T, e *testserver.ZooKeepers) {
+	const ttl = 30 * time.Second
+	leader := e.Leader()
 	rest := others(e, leader)
-	first := open(t, append([]string{leader.Addr()}, rest...), fencelock.TTL(ttl))
-	lock := acquire(t, first, "n")
-	token := lock.Token()
+	lock := acquire(t, open(t, rest, fencelock.TTL(ttl), firstTo(leader.Addr())), "n")
 	start := time.Now()
 	leader.Kill()
+	defer leader.Restart()
 	require.NotEqual(t, leader.Addr(), e.Leader().Addr())
-	elected = time.Since(start)
 	c := client(t, rest...)
 	got := wants(t, c, open(t, rest, fencelock.TTL(ttl)), "n")
 	// Wait until the holder is notified, or a new heartbeat extends the lock.
 	eventually(t, func() bool { return lock.Err() != nil || lock.Valid() > ttl/2-time.Since(start) }, "lost or renewed")
-	err = lock.Err()
+	require.NoError(t, lock.Err())
 	require.Empty(t, got, "two holders")
-	if err == nil {
-		require.Equal(t, token, lock.Token())
-		release(t, lock)
-	}
+	release(t, lock)
 	next := receive(t, got)
-	require.Greater(t, next.Token(), token)
+	require.Greater(t, next.Token(), lock.Token())
 	release(t, next)
 	empty(t, c, "n")
-	return elected, err
 }
 
 // The follower still says that the node exists when the leader has ended the

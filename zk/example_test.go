@@ -23,12 +23,13 @@ import (
 var servers = []string{"zk1:2181", "zk2:2181", "zk3:2181"}
 
 func TestExamples(t *testing.T) {
-	server := testserver.StartZooKeeper(t)
+	server := testserver.SharedZooKeeper(t)
 	servers = []string{server.Addr()}
 	c := client(t, servers...)
 	for _, path := range []string{"/app", "/app/config"} {
 		_, err := c.Create(path, nil, 0, gozk.WorldACL(gozk.PermAll))
 		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, c.Delete(path, -1)) })
 	}
 
 	require.Regexp(t, `^working with token \d+\n$`, testlock.Printed(t, ExampleNew))

@@ -26,7 +26,7 @@ import (
 // A busy lock gets beyond 2147483647 within weeks. The test changes the counter in the snapshot of a real server.
 func TestOneHolderWhereTheCounterWraps(t *testing.T) {
 	t.Parallel()
-	z := testserver.StartZooKeeper(t, noReaping, "-Dzookeeper.digest.enabled=false")
+	z := testserver.StartZooKeeper(t, testserver.NoReaping, "-Dzookeeper.digest.enabled=false")
 	release(t, acquire(t, open(t, one(z)), "n"))
 	z.Restart() // takes a snapshot of what it has
 	z.Kill()
@@ -95,10 +95,8 @@ func onlySnapshot(t *testing.T, z *testserver.ZooKeeper) (file string) {
 // If the zxid does not fit into a token, Acquire returns an error and deletes the node.
 func TestTheLastEpoch(t *testing.T) {
 	t.Parallel()
-	z := testserver.StartZooKeeper(t, noReaping, "-Dzookeeper.digest.enabled=false")
-	release(t, acquire(t, open(t, one(z)), "n"))
-	z.Restart() // takes a snapshot of what it has
-	z.Kill()
+	z := testserver.StartZooKeeper(t, testserver.NoReaping, "-Dzookeeper.digest.enabled=false")
+	z.Kill() // it has taken a snapshot when it started
 	file := onlySnapshot(t, z)
 	require.NoError(t, os.Rename(file, filepath.Join(z.DataDir(), fmt.Sprintf("snapshot.%x", int64(1)<<51)))) // its zxid is in its name
 	z.Restart()
@@ -186,26 +184,26 @@ func TestANodeThatNobodyWantsAnyMoreIsRemoved(t *testing.T) {
 func TestASessionThatExpiredIsReplaced(t *testing.T) {
 	t.Parallel()
 	const ttl = 2 * time.Second
-	z := testserver.StartZooKeeper(t)
-	p, c := testserver.NewProxy(t, z.Addr()), client(t, z.Addr())
+	z := testserver.SharedZooKeeper(t)
+	p, c, name := testserver.NewProxy(t, z.Addr()), client(t, z.Addr()), t.Name()
 	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl))
 	for range 2 {
-		lock := acquire(t, l, "n")
+		lock := acquire(t, l, name)
 		p.Drop(testserver.Both)
 		why := lost(t, lock)
-		require.Len(t, queue(t, c, "n"), 1, "the holder is notified before the server deletes its node")
+		require.Len(t, queue(t, c, name), 1, "the holder is notified before the server deletes its node")
 		require.Contains(t, []fencelock.Reason{fencelock.Expired, fencelock.SessionGone}, why.Reason)
-		next := acquire(t, open(t, one(z), fencelock.TTL(ttl)), "n")
+		next := acquire(t, open(t, one(z), fencelock.TTL(ttl)), name)
 		require.Greater(t, next.Token(), lock.Token())
 		p.Heal()
-		got := wants(t, c, l, "n")
+		got := wants(t, c, l, name)
 		release(t, next)
 		again := receive(t, got)
 		require.Greater(t, again.Token(), next.Token())
 		release(t, again)
 		require.ErrorIs(t, lock.Release(long(t)), fencelock.ErrLost)
 	}
-	empty(t, c, "n")
+	empty(t, c, name)
 }
 
 // A server that restarts still knows its sessions, so the lock is held all the time.

@@ -36,6 +36,8 @@ func fences(t *testing.T, addrs []string) {
 	})
 }
 
+func TestFencesAndTokens(t *testing.T) { fences(t, one(testserver.SharedZooKeeper(t))) }
+
 func TestFenceAndDataChangeTogether(t *testing.T) {
 	z := testserver.SharedZooKeeper(t)
 	ctx, c := context.Background(), client(t, z.Addr())

@@ -1,6 +1,7 @@
 package zk_test
 
 import (
+	"flag"
 	"net"
 	"os"
 	"slices"
@@ -26,6 +27,8 @@ func TestMain(m *testing.M) {
 	locktest.Work(func(opts ...fencelock.Option) (locktest.Locker, error) {
 		return zk.New(strings.Split(os.Getenv(addrEnv), ","), opts...)
 	})
+	// Most tests wait for a server, so more of them can run at a time than there are processors.
+	_ = flag.Set("test.parallel", "12")
 	registerWorkers()
 	testserver.Main(m)
 }

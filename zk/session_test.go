@@ -21,10 +21,10 @@ import (
 func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 	t.Parallel()
 	const ttl, goroutines = 10 * time.Second, 1500
-	z := testserver.StartZooKeeper(t, noReaping)
+	z := testserver.SharedZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
 	var renewals atomic.Int32
-	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl), fencelock.Prefix(testserver.Prefix(t)), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
 		if e.Kind == fencelock.EventRenew && e.Name == "held" && e.Err == nil {
 			renewals.Add(1)
 		}
@@ -52,40 +52,20 @@ func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 func TestALockCountsFromTheSendingOfAConfirmedWrite(t *testing.T) {
 	t.Parallel()
 	const ttl, delay = 20 * time.Second, 500 * time.Millisecond
-	p := testserver.NewProxy(t, testserver.StartZooKeeper(t, noReaping).Addr())
+	p := testserver.NewProxy(t, testserver.SharedZooKeeper(t).Addr())
 	renewed := make(chan error, 10)
 	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
 		if e.Kind == fencelock.EventRenew {
 			renewed <- e.Err
 		}
 	}))
-	release(t, acquire(t, l, "n"))
+	release(t, acquire(t, l, t.Name()))
 	p.Delay(testserver.ToClient, delay, 0)
-	lock := acquire(t, l, "n")
+	lock := acquire(t, l, t.Name())
 	require.Less(t, lock.Valid(), ttl/2-delay)
 	require.NoError(t, <-renewed)
 	require.Less(t, lock.Valid(), ttl/2-delay)
 	p.Delay(testserver.ToClient, 0, 0)
-	release(t, lock)
-}
-
-func TestTheDefaultTTLAdaptsToTheServer(t *testing.T) {
-	t.Parallel()
-	z := testserver.StartZooKeeper(t, "maxSessionTimeout=9000")
-	warnings := make(chan error, 10)
-	l := open(t, one(z), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
-		if e.Kind == fencelock.EventWarn {
-			warnings <- e.Err
-		}
-	}))
-	lock := acquire(t, l, "n")
-	require.ErrorContains(t, <-warnings, "does not accept the default TTL of 30s, so this Locker uses 9s")
-	require.Less(t, lock.Valid(), 4500*time.Millisecond)
-
-	// Status holds no lock, so it does not matter which timeout its session has.
-	status, err := open(t, one(z), fencelock.TTL(time.Minute)).Status(long(t), "n")
-	require.NoError(t, err)
-	require.True(t, status.Held)
 	release(t, lock)
 }
 

@@ -94,6 +94,10 @@ const (
 	EtcdPassword = "secret"
 )
 
+// EtcdCheapPasswords is an argument of StartEtcd that makes the check of a password take 1 ms of
+// CPU time instead of 65 ms.
+const EtcdCheapPasswords = "--bcrypt-cost=4"
+
 // RequirePassword makes the server, and the other members of its cluster, refuse clients without a password. EtcdUser may
 // read and write the keys that begin with prefix, and nothing else.
 func (e *Etcd) RequirePassword(prefix string) {

@@ -1,19 +1,24 @@
 package testserver
 
 import (
+	"net/http"
+	"os"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
 func TestEtcd(t *testing.T) {
+	t.Parallel()
 	e := StartEtcd(t)
 	require.NoError(t, e.ready(0))
 	require.Equal(t, 1, e.Metric("etcd_server_has_leader"))
 	require.Zero(t, e.Metric("grpc_server_handled_total", `grpc_method="Txn"`))
 	id := e.id()
 	e.Pause()
-	require.Empty(t, e.id())
+	_, err := (&http.Client{Timeout: 200 * time.Millisecond, Transport: etcdHTTP.Transport}).Get("http://" + e.addr + "/version")
+	require.True(t, os.IsTimeout(err), "a paused server does not answer: %v", err)
 	e.Resume()
 	e.Restart()
 	require.Equal(t, id, e.id())
@@ -22,7 +27,8 @@ func TestEtcd(t *testing.T) {
 }
 
 func TestEtcdWithPassword(t *testing.T) {
-	e := StartEtcd(t)
+	t.Parallel()
+	e := StartEtcd(t, EtcdCheapPasswords)
 	require.Empty(t, e.authenticate())
 	e.RequirePassword("a/")
 	require.NotEmpty(t, e.authenticate())
@@ -33,6 +39,7 @@ func TestEtcdWithPassword(t *testing.T) {
 }
 
 func TestSharedEtcd(t *testing.T) {
+	t.Parallel()
 	require.Equal(t, SharedEtcd(t).Addr(), SharedEtcd(t).Addr())
 }
 

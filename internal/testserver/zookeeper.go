@@ -18,11 +18,14 @@ import (
 // must answer the four-letter commands srvr and dump.
 const ZooKeeperEnv = "FENCELOCK_TEST_ZOOKEEPER_ADDR"
 
-const (
-	zooAdvice = "install zookeeper and a Java runtime such as default-jre-headless"
-	zooJar    = "/usr/share/java/zookeeper.jar" // names the jars that it needs itself
-	zooLogger = "/usr/share/java/slf4j-simple.jar"
-)
+// NoReaping is an argument of StartZooKeeper that keeps the server from changes of its own: it
+// would remove empty containers once a minute.
+const NoReaping = "-Dznode.container.checkIntervalMs=3600000"
+
+const warningsOnly = `<configuration>
+<appender name="out" class="ch.qos.logback.core.ConsoleAppender"><encoder><pattern>%d %p %m%n</pattern></encoder></appender>
+<root level="WARN"><appender-ref ref="out"/></root>
+</configuration>`
 
 // ZooKeeper is a ZooKeeper server, alone or a member of an ensemble (ZooKeeperEnsemble). A dedicated one may be paused,
 // killed and restarted; what it has acknowledged survives that.
@@ -36,7 +39,7 @@ type ZooKeeper struct {
 // flags of the JVM, such as "-Dznode.container.checkIntervalMs=100", and win over ours.
 func StartZooKeeper(tb testing.TB, args ...string) *ZooKeeper {
 	tb.Helper()
-	z, err := newZooKeeper(javaProgram(tb, zooAdvice), tempDir(tb), args)
+	z, err := newZooKeeper(installedZooKeeper(tb), tempDir(tb), args)
 	if err != nil {
 		tb.Fatalf("testserver: %v", err)
 	}
@@ -55,8 +58,8 @@ func SharedZooKeeper(tb testing.TB) *ZooKeeper {
 		}
 		return z
 	}
-	java := javaProgram(tb, zooAdvice+" or set "+ZooKeeperEnv)
-	z := share(tb, func(dir string) (*ZooKeeper, error) { return newZooKeeper(java, dir, nil) })
+	install := installedZooKeeper(tb)
+	z := share(tb, func(dir string) (*ZooKeeper, error) { return newZooKeeper(install, dir, []string{NoReaping}) })
 	return &ZooKeeper{z.lend(tb, "StartZooKeeper"), z.addr}
 }
 
@@ -130,25 +133,32 @@ func (z *ZooKeeper) Ephemerals() (paths []string) {
 // DataDir returns the folder of the snapshots and logs.
 func (z *ZooKeeper) DataDir() string { return filepath.Join(z.Dir(), "data", "version-2") }
 
-func newZooKeeper(java, dir string, args []string) (*ZooKeeper, error) {
+func newZooKeeper(install zooInstall, dir string, args []string) (*ZooKeeper, error) {
 	z := &ZooKeeper{}
 	var err error
 	z.Process, err = startOnPort(func(port int) (Command, error) {
 		z.addr = loopback(port)
-		return zooCommand(java, dir, port, args, func(int) error { return z.ready(dir, "standalone") })
+		return zooCommand(install, dir, port, args, func(int) error { return z.ready(dir, "standalone") })
 	})
 	return z, err
 }
 
 // zooCommand writes the configuration and says how to start the server with it.
-func zooCommand(java, dir string, port int, args []string, ready func(pid int) error) (Command, error) {
+func zooCommand(install zooInstall, dir string, port int, args []string, ready func(pid int) error) (Command, error) {
 	var config bytes.Buffer
 	fmt.Fprintf(&config, "dataDir=%s\nclientPort=%d\nclientPortAddress=127.0.0.1\n", filepath.Join(dir, "data"), port)
 	config.WriteString("tickTime=200\nmaxSessionTimeout=120000\ninitLimit=100\nsyncLimit=25\nmaxClientCnxns=0\n" +
 		"forceSync=no\nadmin.enableServer=false\n4lw.commands.whitelist=*\n")
+	// Without a configuration, the logger of the Apache tarball prints every request.
+	logback := filepath.Join(dir, "logback.xml")
+	if err := os.WriteFile(logback, []byte(warningsOnly), 0o600); err != nil {
+		return Command{}, err
+	}
 	flags := []string{
 		"-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", // a quick start, little memory
+		"-XX:+IgnoreUnrecognizedVMOptions", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", // a fifth less CPU time
 		"-Dzookeeper.jmx.log4j.disable=true", "-Dzookeeper.preAllocSize=1024", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+		"-Dlogback.configurationFile=" + logback,
 	}
 	for _, a := range args {
 		if strings.HasPrefix(a, "-") {
@@ -162,8 +172,8 @@ func zooCommand(java, dir string, port int, args []string, ready func(pid int) e
 		return Command{}, err
 	}
 	return Command{
-		Path: java, Dir: dir, Ready: ready,
-		Args: append(flags, "-cp", zooJar+":"+zooLogger, "org.apache.zookeeper.server.quorum.QuorumPeerMain", file),
+		Path: install.java, Dir: dir, Ready: ready,
+		Args: append(flags, "-cp", install.classPath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", file),
 	}, nil
 }
 
@@ -183,16 +193,6 @@ func (z *ZooKeeper) ready(dir string, modes ...string) error {
 		}
 	}
 	return fmt.Errorf("the mode of the server is %q, want one of %q", mode, modes)
-}
-
-func javaProgram(tb testing.TB, advice string) string {
-	tb.Helper()
-	for _, jar := range []string{zooJar, zooLogger} {
-		if !exists(jar) {
-			Missing(tb, "no %s found: %s", jar, advice)
-		}
-	}
-	return Binary(tb, advice, "java")
 }
 
 func port(addr string) int {

@@ -8,6 +8,7 @@ import (
 )
 
 func TestZooKeeper(t *testing.T) {
+	t.Parallel()
 	z := StartZooKeeper(t)
 	require.Equal(t, "standalone", z.Mode())
 	require.Empty(t, z.Sessions())
@@ -22,6 +23,7 @@ func TestZooKeeper(t *testing.T) {
 }
 
 func TestSharedZooKeeper(t *testing.T) {
+	t.Parallel()
 	require.Equal(t, SharedZooKeeper(t).Addr(), SharedZooKeeper(t).Addr())
 }
 

@@ -35,7 +35,7 @@ func LinkedZooKeepers(tb testing.TB, args ...string) *ZooKeepers {
 func startEnsemble(tb testing.TB, linked bool, args []string) *ZooKeepers {
 	tb.Helper()
 	const size = 3
-	e, java := &ZooKeepers{tb: tb}, javaProgram(tb, zooAdvice)
+	e, install := &ZooKeepers{tb: tb}, installedZooKeeper(tb)
 	quorum, election := make([]int, size), make([]int, size)
 	for i := range size {
 		quorum[i], election[i] = e.port(), e.port()
@@ -65,7 +65,7 @@ func startEnsemble(tb testing.TB, linked bool, args []string) *ZooKeepers {
 		e.links = append(e.links, links)
 		z := &ZooKeeper{addr: loopback(e.port())}
 		e.Members = append(e.Members, z)
-		c, err := zooCommand(java, dir, port(z.addr), config, func(int) error { return z.ready(dir, "leader", "follower") })
+		c, err := zooCommand(install, dir, port(z.addr), config, func(int) error { return z.ready(dir, "leader", "follower") })
 		if err != nil {
 			tb.Fatalf("testserver: %v", err)
 		}

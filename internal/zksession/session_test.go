@@ -2,9 +2,12 @@ package zksession
 
 import (
 	"context"
+	"flag"
 	"io"
 	"net"
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +18,16 @@ import (
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-func TestMain(m *testing.M) { testserver.Main(m) }
+func TestMain(m *testing.M) {
+	// Most tests wait for the server, so more of them can run at a time than there are processors.
+	_ = flag.Set("test.parallel", "12")
+	testserver.Main(m)
+}
+
+// hasNodes reports whether the server has ephemeral nodes whose paths begin with the test's name.
+func hasNodes(t *testing.T, z *testserver.ZooKeeper) bool {
+	return slices.ContainsFunc(z.Ephemerals(), func(path string) bool { return strings.HasPrefix(path, "/"+t.Name()) })
+}
 
 func open(t *testing.T, addr string, timeout time.Duration) *Session {
 	return testlock.Open(t, Open(Config{Servers: []string{addr}, Timeout: timeout, Dial: new(net.Dialer).DialContext}), nil)
@@ -103,34 +115,33 @@ func create(ctx context.Context, s *Session, path string) error {
 // The library alone would start a new session, and send the waiting request there.
 func TestAnExpiredSessionIsNotReplaced(t *testing.T) {
 	t.Parallel()
-	z := testserver.StartZooKeeper(t)
+	z := testserver.SharedZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
 	s := open(t, p.Addr(), 2*time.Second)
-	require.NoError(t, create(testlock.Long(t), s, "/first"))
+	require.NoError(t, create(testlock.Long(t), s, "/"+t.Name()+"first"))
 	p.Freeze(testserver.Both)
 	created := make(chan error, 1)
-	go func() { created <- create(testlock.Long(t), s, "/second") }()
-	testlock.Eventually(t, func() bool { return len(z.Sessions()) == 0 }, "the session has expired")
+	go func() { created <- create(testlock.Long(t), s, "/"+t.Name()+"second") }()
+	testlock.Eventually(t, func() bool { return !hasNodes(t, z) }, "the session has expired")
 	p.Heal()
 	require.ErrorIs(t, <-created, ErrEnded)
 	require.ErrorIs(t, s.Err(), ErrEnded)
-	require.ErrorIs(t, create(testlock.Long(t), s, "/third"), ErrEnded)
+	require.ErrorIs(t, create(testlock.Long(t), s, "/"+t.Name()+"third"), ErrEnded)
 	require.NoError(t, s.Close(testlock.Long(t)))
-	testlock.Eventually(t, func() bool { return len(z.Ephemerals()) == 0 }, "the server deletes the nodes shortly after the session")
-	require.Empty(t, z.Sessions())
+	require.False(t, hasNodes(t, z))
 }
 
 func TestCloseDoesNotWaitForAServerThatHangs(t *testing.T) {
 	t.Parallel()
-	z := testserver.StartZooKeeper(t)
+	z := testserver.SharedZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
 	s := open(t, p.Addr(), time.Minute)
-	require.NoError(t, create(testlock.Long(t), s, "/n"))
+	require.NoError(t, create(testlock.Long(t), s, "/"+t.Name()+"n"))
 	p.Freeze(testserver.Both)
 	const calls = 2 * maxCalls // some are not sent
 	errs := make(chan error, calls)
 	for range calls {
-		go func() { errs <- create(testlock.Long(t), s, "/n") }()
+		go func() { errs <- create(testlock.Long(t), s, "/"+t.Name()+"n") }()
 	}
 	testlock.Eventually(t, func() bool { return len(s.slots) == maxCalls }, "calls are under way")
 	start := time.Now()
@@ -145,20 +156,21 @@ func TestCloseDoesNotWaitForAServerThatHangs(t *testing.T) {
 // Otherwise, its locks would stay taken until the timeout of the session.
 func TestASlowServerHearsOfTheClose(t *testing.T) {
 	t.Parallel()
-	z := testserver.StartZooKeeper(t)
+	z := testserver.SharedZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
 	s := open(t, p.Addr(), time.Minute)
-	require.NoError(t, create(testlock.Long(t), s, "/n"))
+	require.NoError(t, create(testlock.Long(t), s, "/"+t.Name()+"n"))
 	p.Delay(testserver.ToClient, 1600*time.Millisecond, 0)
 	given := make(chan error, 1)
-	go func() { given <- create(testlock.Long(t), s, "/m") }()
+	go func() { given <- create(testlock.Long(t), s, "/"+t.Name()+"m") }()
 	testlock.Eventually(t, func() bool { return len(s.slots) == 1 }, "a call is under way")
 	require.NoError(t, s.Close(testlock.Long(t)))
-	testlock.Eventually(t, func() bool { return len(z.Ephemerals()) == 0 }, "the session has ended on the server")
+	testlock.Eventually(t, func() bool { return !hasNodes(t, z) }, "the session has ended on the server")
 	<-given
 }
 
 func TestAServerOfAnotherKindIsAnError(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer l.Close()
@@ -173,19 +185,22 @@ func TestAServerOfAnotherKindIsAnError(t *testing.T) {
 		}
 	}()
 	s := open(t, l.Addr().String(), time.Minute)
-	require.ErrorContains(t, create(testlock.Long(t), s, "/n"), "does not speak the protocol of ZooKeeper")
+	require.ErrorContains(t, create(testlock.Long(t), s, "/"+t.Name()+"n"), "does not speak the protocol of ZooKeeper")
 }
 
 func TestAWatcherMissesNothingWhileConnectionsBreak(t *testing.T) {
-	s, ctx := open(t, testserver.StartZooKeeper(t).Addr(), 30*time.Second), testlock.Long(t)
+	t.Parallel()
+	s, ctx := open(t, testserver.SharedZooKeeper(t).Addr(), 30*time.Second), testlock.Long(t)
+	node := "/" + t.Name()
+	require.NoError(t, create(ctx, s, node))
 	do := func(f func(*gozk.Conn) error) error {
 		_, err := Do(ctx, s, func(c *gozk.Conn) (struct{}, error) { return struct{}{}, f(c) })
 		return err
 	}
-	change := func(c *gozk.Conn) error { _, err := c.Set("/", nil, -1); return err }
-	read := func(c *gozk.Conn) error { _, _, err := c.Exists("/"); return err }
+	change := func(c *gozk.Conn) error { _, err := c.Set(node, nil, -1); return err }
+	read := func(c *gozk.Conn) error { _, _, err := c.Exists(node); return err }
 	for round := range 40 {
-		changed, err := s.Watch(ctx, "/")
+		changed, err := s.Watch(ctx, node)
 		require.NoError(t, err)
 		if round%2 == 0 {
 			s.disconnect(s.connection())
@@ -208,7 +223,7 @@ func TestAWatcherMissesNothingWhileConnectionsBreak(t *testing.T) {
 
 // The library has a data race when it sets watches again. The race detector sees it only rarely, so look for its cause.
 func TestTheLibraryHasNoWatchesToSetAgain(t *testing.T) {
-	s := open(t, testserver.StartZooKeeper(t).Addr(), 30*time.Second)
+	s := open(t, testserver.SharedZooKeeper(t).Addr(), 30*time.Second)
 	_, err := s.Watch(testlock.Long(t), "/")
 	require.NoError(t, err)
 	require.Zero(t, reflect.ValueOf(s.client).Elem().FieldByName("watchers").Len())

@@ -1,0 +1,205 @@
+package zk_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// inTurns starts a server, and returns a function that runs a subtest that has it to itself. A JVM
+// for each would take most of the time of this package.
+func inTurns(t *testing.T, args ...string) func(name string, test func(*testing.T, *testserver.ZooKeeper)) {
+	z := testserver.StartZooKeeper(t, args...)
+	return func(name string, test func(*testing.T, *testserver.ZooKeeper)) {
+		t.Run(name, func(t *testing.T) {
+			eventually(t, func() bool { return len(z.Sessions()) == 0 }, "the test before has left no session")
+			test(t, z)
+		})
+	}
+}
+
+func TestWhatTheServerCounts(t *testing.T) {
+	t.Parallel()
+	run := inTurns(t, testserver.NoReaping)
+	run("RequestsOfAnUncontendedLock", requestsOfAnUncontendedLock)
+	run("TryAcquireOfATakenLockWritesNothing", tryAcquireOfATakenLockWritesNothing)
+	run("AReleaseWakesOneWaiter", aReleaseWakesOneWaiter)
+	run("RepeatedWaitsShareOneWatch", repeatedWaitsShareOneWatch)
+	run("Status", status)
+	run("StatusOutlivesAnIdleSession", statusOutlivesAnIdleSession)
+}
+
+func TestAServerWithOtherSettings(t *testing.T) {
+	t.Parallel()
+	run := inTurns(t, "minSessionTimeout=1000", "maxSessionTimeout=9000", "-Dznode.container.checkIntervalMs=20")
+	run("ATTLOutsideTheServersBoundsIsRefused", aTTLOutsideTheServersBoundsIsRefused)
+	run("TheDefaultTTLAdaptsToTheServer", theDefaultTTLAdaptsToTheServer)
+	run("TokensRiseWhenTheParentIsRemoved", tokensRiseWhenTheParentIsRemoved)
+}
+
+// An uncontended acquire and release takes two writes and no read.
+func requestsOfAnUncontendedLock(t *testing.T, z *testserver.ZooKeeper) {
+	l := open(t, []string{z.Addr()})
+	release(t, acquire(t, l, "n"))
+	reads, changes := metric(z, "zk_cnt_readlatency"), writes(t, z)
+	const cycles = 10
+	for range cycles {
+		release(t, acquire(t, l, "n"))
+	}
+	require.Equal(t, 2*cycles, writes(t, z)-changes)
+	require.Equal(t, reads, metric(z, "zk_cnt_readlatency"))
+}
+
+func tryAcquireOfATakenLockWritesNothing(t *testing.T, z *testserver.ZooKeeper) {
+	lock := acquire(t, open(t, one(z)), "n")
+	other := open(t, one(z))
+	_, err := other.TryAcquire(long(t), "n")
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	before := writes(t, z)
+	for range 10 {
+		_, err := other.TryAcquire(long(t), "n")
+		require.ErrorIs(t, err, fencelock.ErrHeld)
+	}
+	require.Equal(t, before, writes(t, z))
+	release(t, lock)
+}
+
+// A release notifies only one waiter.
+func aReleaseWakesOneWaiter(t *testing.T, z *testserver.ZooKeeper) {
+	const waiters = 20
+	c := client(t, z.Addr())
+	lock := acquire(t, open(t, one(z)), "n")
+	var all []<-chan testlock.Result
+	for range waiters {
+		all = append(all, wants(t, c, open(t, one(z)), "n"))
+	}
+	events := func(kind string) int { return metric(z, "zk_sum_node_"+kind+"_watch_count") }
+	deleted, children, changed := events("deleted"), events("children"), events("changed")
+	for _, got := range all {
+		release(t, lock)
+		lock = receive(t, got)
+	}
+	release(t, lock)
+	require.LessOrEqual(t, events("deleted")-deleted, waiters)
+	require.Equal(t, children, events("children"))
+	require.Equal(t, changed, events("changed"))
+	empty(t, c, "n")
+}
+
+// A wait that is given up leaves its watch; the next one uses it.
+func repeatedWaitsShareOneWatch(t *testing.T, z *testserver.ZooKeeper) {
+	lock := acquire(t, open(t, one(z)), "n")
+	l := open(t, one(z))
+	watches := func() int { return metric(z, "zk_watch_count") }
+	_, err := l.TryAcquire(long(t), "n")
+	require.ErrorIs(t, err, fencelock.ErrHeld) // connected
+	wait := func() (reads int) {
+		before := metric(z, "zk_cnt_readlatency")
+		_, err := l.Acquire(long(t), "n", fencelock.Wait(150*time.Millisecond))
+		if !errors.Is(err, fencelock.ErrHeld) { // the machine is too busy to know in time
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+		return metric(z, "zk_cnt_readlatency") - before
+	}
+	eventually(t, func() bool { wait(); return watches() > 0 }, "a wait has had the time to set its watch")
+	eventually(t, func() bool { return wait() == 2 }, "a wait that reads the queue and the holder, and does not set a watch")
+	require.Equal(t, 1, watches())
+	release(t, lock)
+	eventually(t, func() bool { return watches() == 0 }, "none is left")
+}
+
+func status(t *testing.T, z *testserver.ZooKeeper) {
+	l, c := open(t, one(z)), client(t, z.Addr())
+	status := func() fencelock.Status {
+		s, err := l.Status(long(t), "n")
+		require.NoError(t, err)
+		return s
+	}
+	require.Equal(t, fencelock.Status{}, status())
+	eventually(t, func() bool { return len(z.Sessions()) == 1 }, "only the test's own session is left")
+	lock := acquire(t, open(t, one(z), fencelock.Holder("web-3")), "n", fencelock.Passes(0))
+	got := wants(t, c, open(t, one(z)), "n")
+	s := status()
+	require.WithinDuration(t, time.Now(), s.Since, time.Minute)
+	s.Since = time.Time{}
+	require.Equal(t, fencelock.Status{Held: true, Holder: "web-3", Token: lock.Token(), Waiters: 1}, s)
+	release(t, lock)
+	release(t, receive(t, got))
+	require.False(t, status().Held)
+	_, err := l.Status(long(t), "")
+	require.Error(t, err)
+}
+
+// Status does not fail because the session is closed meanwhile that nobody has used
+// for long.
+func statusOutlivesAnIdleSession(t *testing.T, z *testserver.ZooKeeper) {
+	p := testserver.NewProxy(t, z.Addr())
+	l := open(t, []string{p.Addr()}, fencelock.TTL(4*time.Second))
+	lock := acquire(t, l, "n")
+	first := z.Sessions() // after the release, the Locker may close its session before a busy server has listed it
+	require.Len(t, first, 1)
+	release(t, lock)
+	p.Drop(testserver.ToClient)
+	done := make(chan error, 1)
+	go func() {
+		_, err := l.Status(long(t), "n")
+		done <- err
+	}()
+	eventually(t, func() bool { return !slices.Contains(z.Sessions(), first[0]) }, "closed")
+	p.Heal()
+	require.NoError(t, <-done)
+}
+
+func aTTLOutsideTheServersBoundsIsRefused(t *testing.T, z *testserver.ZooKeeper) {
+	for ttl, granted := range map[time.Duration]string{500 * time.Millisecond: "1s", 20 * time.Second: "9s"} {
+		l := open(t, one(z), fencelock.TTL(ttl))
+		for _, f := range []func(context.Context, string, ...fencelock.Option) (fencelock.Lock, error){l.Acquire, l.TryAcquire} {
+			_, err := f(long(t), "n")
+			require.ErrorContains(t, err, fmt.Sprintf("the server offers a session timeout of %s instead of TTL(%v)", granted, ttl))
+		}
+	}
+	lock := acquire(t, open(t, one(z), fencelock.TTL(9*time.Second)), "n")
+	require.Less(t, lock.Valid(), 4500*time.Millisecond)
+	require.Eventually(t, func() bool { return len(z.Sessions()) == 1 }, 20*time.Second, 5*time.Millisecond, "no session is left")
+	release(t, lock)
+}
+
+func theDefaultTTLAdaptsToTheServer(t *testing.T, z *testserver.ZooKeeper) {
+	warnings := make(chan error, 10)
+	l := open(t, one(z), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+		if e.Kind == fencelock.EventWarn {
+			warnings <- e.Err
+		}
+	}))
+	lock := acquire(t, l, "n")
+	require.ErrorContains(t, <-warnings, "does not accept the default TTL of 30s, so this Locker uses 9s")
+	require.Less(t, lock.Valid(), 4500*time.Millisecond)
+
+	// Status holds no lock, so it does not matter which timeout its session has.
+	status, err := open(t, one(z), fencelock.TTL(time.Minute)).Status(long(t), "n")
+	require.NoError(t, err)
+	require.True(t, status.Held)
+	release(t, lock)
+}
+
+func tokensRiseWhenTheParentIsRemoved(t *testing.T, z *testserver.ZooKeeper) {
+	l, c := open(t, one(z)), client(t, z.Addr())
+	var last fencelock.Token
+	for range 3 {
+		lock := acquire(t, l, "n")
+		require.Greater(t, lock.Token(), last)
+		last = lock.Token()
+		require.Contains(t, queue(t, c, "n")[0], "-lock-0000000000", "the sequence began anew")
+		release(t, lock)
+		eventually(t, func() bool { ok, _, err := c.Exists("/fencelock"); return err == nil && !ok }, "the server has removed all")
+	}
+}
