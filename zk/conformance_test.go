@@ -84,7 +84,7 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 		Commands: func(t testing.TB) int {
 			return writes(t, leader()) - metric(leader(), "zk_cnt_close_session_prep_time")
 		},
-		TTL:      2 * time.Second,
+		TTL:      3 * time.Second, // a lock lasts half of it
 		FixedTTL: true,
 		Worker:   func(testing.TB) *exec.Cmd { return locktest.Self(addrEnv + "=" + strings.Join(addrs, ",")) },
 	})

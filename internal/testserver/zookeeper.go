@@ -160,6 +160,7 @@ func zooCommand(install zooInstall, dir string, port int, args []string, ready f
 		"-Dzookeeper.jmx.log4j.disable=true", "-Dzookeeper.preAllocSize=1024", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 		"-Dlogback.configurationFile=" + logback,
 	}
+	flags = append(flags, install.flags...)
 	for _, a := range args {
 		if strings.HasPrefix(a, "-") {
 			flags = append(flags, a)

@@ -6,6 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
 	"testing"
 )
 
@@ -15,7 +18,10 @@ const ZooKeeperHomeEnv = "FENCELOCK_TEST_ZOOKEEPER"
 
 // zooInstall says how to run ZooKeeper. We start the JVM ourselves, because zkServer.sh would add
 // its own flags and configuration.
-type zooInstall struct{ java, classPath string }
+type zooInstall struct {
+	java, classPath string
+	flags           []string // of the JVM
+}
 
 // installedZooKeeper reports a missing ZooKeeper through Missing.
 func installedZooKeeper(tb testing.TB) zooInstall {
@@ -25,7 +31,43 @@ func installedZooKeeper(tb testing.TB) zooInstall {
 		Missing(tb, "no ZooKeeper: %v; install it and Java (apt-get install libzookeeper-java libslf4j-java "+
 			"default-jre-headless, or brew install zookeeper), or set %s to an unpacked Apache tarball", err, ZooKeeperHomeEnv)
 	}
+	if archive, noArchive := classArchive(install); noArchive == nil {
+		install.flags = []string{"-XX:SharedArchiveFile=" + archive}
+	}
 	return install
+}
+
+var archiving struct {
+	sync.Mutex
+	err error // of the last attempt, which is not repeated
+}
+
+// classArchive returns a file with the parsed classes of a server, which halves the CPU time of a
+// start. It is made once a machine, by Java 13 or later. A JVM ignores an archive that does not fit.
+func classArchive(install zooInstall) (archive string, err error) {
+	archiving.Lock()
+	defer archiving.Unlock()
+	if archiving.err != nil {
+		return "", archiving.err
+	}
+	key := install.java + install.classPath
+	for _, path := range append(filepath.SplitList(install.classPath), install.java) {
+		if info, statErr := os.Stat(strings.TrimSuffix(path, "*")); statErr == nil {
+			key += info.ModTime().String()
+		}
+	}
+	archive, archiving.err = cached("zookeeper-classes", key, func(path string) error {
+		z, startErr := newZooKeeper(install, filepath.Dir(path), []string{"-XX:ArchiveClassesAtExit=" + path})
+		if startErr != nil {
+			return startErr
+		}
+		defer z.end()
+		if syscall.Kill(z.PID(), syscall.SIGTERM) != nil || !z.exited(startTime) {
+			return errors.New("the JVM does not exit")
+		}
+		return nil
+	})
+	return archive, archiving.err
 }
 
 // findZooKeeper looks at ZooKeeperHomeEnv, then for the start script in PATH, and then for Debian's
@@ -81,7 +123,7 @@ func withJava(classPath string, candidates ...string) (zooInstall, error) {
 	}
 	for _, name := range append(candidates, "java") {
 		if java, err := exec.LookPath(name); err == nil {
-			return zooInstall{java, classPath}, nil
+			return zooInstall{java: java, classPath: classPath}, nil
 		}
 	}
 	return zooInstall{}, errors.New("java is neither in PATH nor in JAVA_HOME")

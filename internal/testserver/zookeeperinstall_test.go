@@ -26,8 +26,8 @@ func TestZooKeeperIsFoundInEachLayout(t *testing.T) {
 	require.NoError(t, os.Symlink(at(keg), at("brew/opt/zookeeper")))
 
 	java := at("usr/bin")
-	apache := zooInstall{at("usr/bin/java"), at("apache/lib/*")}
-	brewed := zooInstall{at("brew/opt/openjdk/bin/java"), at(keg + "/libexec/lib/*")}
+	apache := zooInstall{java: at("usr/bin/java"), classPath: at("apache/lib/*")}
+	brewed := zooInstall{java: at("brew/opt/openjdk/bin/java"), classPath: at(keg + "/libexec/lib/*")}
 	for name, c := range map[string]struct {
 		path, home, javaHome, debian string
 		want                         zooInstall
@@ -37,8 +37,8 @@ func TestZooKeeperIsFoundInEachLayout(t *testing.T) {
 		"tarball by variable":  {path: java + ":" + at("brew/bin"), home: at("apache"), want: apache},
 		"Homebrew in PATH":     {path: java + ":" + at("brew/bin"), want: brewed},
 		"Homebrew by variable": {home: at("brew/opt/zookeeper"), want: brewed},
-		"JAVA_HOME":            {path: java, home: at("apache"), javaHome: at("jdk"), want: zooInstall{at("jdk/bin/java"), apache.classPath}},
-		"Debian":               {path: java, debian: "debian", want: zooInstall{apache.java, at("debian/zookeeper.jar") + ":" + at("debian/slf4j-simple.jar")}},
+		"JAVA_HOME":            {path: java, home: at("apache"), javaHome: at("jdk"), want: zooInstall{java: at("jdk/bin/java"), classPath: apache.classPath}},
+		"Debian":               {path: java, debian: "debian", want: zooInstall{java: apache.java, classPath: at("debian/zookeeper.jar") + ":" + at("debian/slf4j-simple.jar")}},
 		"no Java":              {debian: "debian", missing: "java is neither"},
 		"no ZooKeeper":         {path: java, missing: "neither in PATH nor in " + root},
 		"wrong variable":       {path: java, home: at("jdk"), debian: "debian", missing: "has no zookeeper*.jar"},
