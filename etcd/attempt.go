@@ -3,7 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
-	"time"
+	"math/rand/v2"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -28,9 +28,14 @@ const (
 type attempt struct {
 	request lease.Request
 	session *session
+	stem    string // what the keys of all attempts of this kind, shared or not, for this lock begin with
 	slot    string // see slotName
 	key     string // in the queue of the lock
 	value   string // of the key: the id of the attempt, a space, and the text of the option Holder
+
+	// The session has many attempts to share the lock. This one does not ask who holds it, because
+	// the server has to read the whole queue to answer that.
+	inCrowd bool
 
 	state       attemptState     // only changed by setState, with driver.mu locked, because Idle reads it
 	revision    int64            // in which the key was created
@@ -43,6 +48,9 @@ type attempt struct {
 	// receive the first request, at any time.
 	mayReappear bool
 }
+
+// crowd is how many attempts of a session for one lock make a crowd, see attempt.inCrowd.
+const crowd = 16
 
 // isInQueue is true if the key of the attempt exists. It compares the value, because a later attempt may use the same key.
 func (a *attempt) isInQueue() clientv3.Cmp {
@@ -57,8 +65,8 @@ func (a *attempt) cancelledMark() clientv3.Op {
 	return clientv3.OpPut(a.cancelledKey(), "", clientv3.WithLease(clientv3.LeaseID(a.session.id)))
 }
 
-// newAttempt adds an attempt to the session with the TTL of the request.
-func (d *driver) newAttempt(r lease.Request) (*attempt, error) {
+// newAttempt adds an attempt to the session with the TTL of the request. It does not get the key taken.
+func (d *driver) newAttempt(r lease.Request, taken string) (*attempt, error) {
 	seconds := wholeSeconds(r.TTL)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -82,11 +90,20 @@ func (d *driver) newAttempt(r lease.Request) (*attempt, error) {
 	if r.Shared {
 		kind = shared
 	}
-	for n := 0; a.key == "" || s.attempts[a.key] != nil; n++ {
-		a.slot = kind + slotName(s.id, n)
-		a.key = queuePrefix(r.Key) + a.slot
+	queue := queuePrefix(r.Key)
+	a.stem = queue + kind
+	siblings := s.attempts[a.stem]
+	if siblings == nil {
+		siblings = make(map[string]*attempt)
+		s.attempts[a.stem] = siblings
 	}
-	s.attempts[a.key], d.attempts[r.Attempt] = a, a
+	// At least half of these slots are free, however many attempts there are.
+	for n := 0; a.key == "" || a.key == taken || siblings[a.key] != nil; n = rand.N(2*len(siblings) + 2) {
+		a.slot = kind + slotName(s.id, n)
+		a.key = queue + a.slot
+	}
+	a.inCrowd = len(siblings) >= crowd
+	siblings[a.key], d.attempts[r.Attempt] = a, a
 	return a, nil
 }
 
@@ -105,8 +122,10 @@ func (d *driver) forget(a *attempt) {
 
 func (d *driver) forgetLocked(a *attempt) {
 	s := a.session
-	if s.attempts[a.key] == a {
-		delete(s.attempts, a.key)
+	if siblings := s.attempts[a.stem]; siblings[a.key] == a {
+		if delete(siblings, a.key); len(siblings) == 0 {
+			delete(s.attempts, a.stem)
+		}
 	}
 	if d.attempts[a.request.Attempt] == a {
 		delete(d.attempts, a.request.Attempt)
@@ -115,6 +134,10 @@ func (d *driver) forgetLocked(a *attempt) {
 		s.end(leaseEnded(errors.New("no lock or waiter uses the lease any more")))
 	}
 }
+
+// errKeyKept means that the key of an attempt is still that of an earlier one, because of the option
+// MinHold. The attempt has left nothing on the server.
+var errKeyKept = errors.New("etcd: the key is kept for an earlier lock")
 
 // enterQueue creates the key of the attempt. Without queue, it does so only if the lock is free, and returns ErrHeld if it
 // is not.
@@ -142,7 +165,7 @@ func (d *driver) enterQueue(ctx context.Context, a *attempt, queue bool) error {
 	case isLeaseNotFound(err):
 		s.end(leaseEnded(err))
 		return context.Cause(s.ctx)
-	case err != nil && !a.mayReappear:
+	case err != nil && !a.mayReappear && !isNoSpace(err):
 		d.forget(a)
 		return lease.Definite(err)
 	case err != nil:
@@ -159,9 +182,15 @@ func (d *driver) enterQueue(ctx context.Context, a *attempt, queue bool) error {
 	}
 	own, first := seen(resp.Responses, ownKey), seen(resp.Responses, firstKey)
 	switch {
-	case own != nil: // the server had received the request before, and its reply got lost
+	case own != nil && string(own.Value) == a.value: // the server had received the request before, and its reply got lost
 		a.revision = own.CreateRevision
 		return d.findPredecessor(ctx, a)
+	case own != nil && !isKept(own): // no attempt of the session has this key, so nobody would delete it
+		unchanged := clientv3.Compare(clientv3.ModRevision(a.key), "=", own.ModRevision)
+		if _, _, err = d.transact(ctx, []clientv3.Cmp{unchanged}, []clientv3.Op{clientv3.OpDelete(a.key)}, nil); err != nil {
+			return err
+		}
+		return d.enterQueue(ctx, a, queue)
 	case len(ops) == 1 && first == nil: // the lock is free, but the token of those who shared it before is still there
 		if _, _, err := d.transact(ctx, []clientv3.Cmp{free}, []clientv3.Op{clientv3.OpDelete(sharedTokenKey(a.request.Key))}, nil); err != nil {
 			return err
@@ -174,12 +203,14 @@ func (d *driver) enterQueue(ctx context.Context, a *attempt, queue bool) error {
 	default:
 		d.forget(a)
 	}
+	if own != nil && queue {
+		return errKeyKept
+	}
 	return &fencelock.HeldError{Holder: holderOf(first)}
 }
 
 // retire makes a session end as soon as nothing belongs to it any more. New attempts get another session. We do that when a
-// request got no reply, because deleteKey then blocks this slot until the lease ends. And we do it when the key of an attempt
-// is kept, because a new attempt of the same session could want that key.
+// request got no reply, because deleteKey then blocks this slot until the lease ends.
 func (d *driver) retire(s *session) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -199,7 +230,7 @@ func (d *driver) remove(ctx context.Context, a *attempt) (found bool, err error)
 	}
 	again := a.state == keeping || a.state == removing // an earlier request may have deleted or kept the key
 	d.setState(a, removing, nil)
-	found, err = d.deleteKey(ctx, a)
+	found, err = d.deleteKey(ctx, d.calls, a)
 	switch {
 	case isDenied(err): // otherwise the engine would repeat this for as long as other locks keep the session alive
 		return false, lease.Final(err)
@@ -213,63 +244,34 @@ func (d *driver) remove(ctx context.Context, a *attempt) (found bool, err error)
 // deleteKey deletes the key of the attempt, and reports whether it was there. If the server may still receive a request to
 // create the key, deleteKey also leaves a mark that makes the server refuse that request. The mark is deleted together with
 // the lease.
-func (d *driver) deleteKey(ctx context.Context, a *attempt) (found bool, err error) {
-	thens, elses := a.leaveRequests(), []clientv3.Op(nil)
-	if a.mayReappear {
-		thens, elses = append(thens, a.cancelledMark()), append(elses, a.cancelledMark())
+func (d *driver) deleteKey(ctx context.Context, turns lane, a *attempt) (found bool, err error) {
+	if err = turns.enter(ctx); err != nil {
+		return false, err
 	}
-	resp, repeated, err := d.transact(ctx, []clientv3.Cmp{a.isInQueue()}, thens, elses)
+	defer turns.leave()
+	ours, leave := []clientv3.Cmp{a.isInQueue()}, d.leaveRequests(a)
+	var mark []clientv3.Op
+	if a.mayReappear {
+		mark = []clientv3.Op{a.cancelledMark()}
+	}
+	resp, repeated, err := d.send(ctx, ours, append(leave, mark...), mark)
 	switch {
 	case isLeaseNotFound(err): // then the key has gone with the lease, and the server refuses that request, too
 		return false, nil
+	case isNoSpace(err):
+		// A full server still deletes keys. The mark can wait until there is room. It is not needed
+		// if nobody uses the session, because that is retired and ends with its last attempt.
+		if _, _, failed := d.send(ctx, ours, leave, nil); failed != nil {
+			return false, failed
+		}
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if a.session.inUseLocked() {
+			return false, err
+		}
+		return true, nil
 	case err != nil:
 		return false, err
 	}
 	return resp.Succeeded || repeated, nil
-}
-
-// transact sends a transaction until the server answers it, because one member can hang while the others work. So every
-// transaction must do no harm if the server receives it several times. repeated says that the server may receive it once
-// more after transact has returned. If repeated is false, an error means that the transaction has no effect.
-func (d *driver) transact(ctx context.Context, ifs []clientv3.Cmp, thens, elses []clientv3.Op) (resp *clientv3.TxnResponse, repeated bool, err error) {
-	timeout := time.Second
-	for {
-		call, cancel := withGrace(ctx, timeout)
-		resp, err = d.client.Txn(call).If(ifs...).Then(thens...).Else(elses...).Commit()
-		timedOut := call.Err() != nil
-		cancel()
-		if err == nil || hadNoEffect(err) {
-			return resp, repeated, err
-		}
-		repeated = true
-		switch {
-		case ctx.Err() != nil:
-			return nil, true, context.Cause(ctx)
-		case d.client.Ctx().Err() != nil:
-			return nil, true, errClientClosed
-		case timedOut: // a busy server may need longer
-			timeout = min(2*timeout, time.Minute)
-		case isTemporary(err):
-			pause(ctx, 50*time.Millisecond)
-		default:
-			return nil, true, err
-		}
-	}
-}
-
-// endWith returns a context that ends with ctx or with other, and has the cause of the one that ended first.
-func endWith(ctx, other context.Context) (context.Context, func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
-	return ctx, func() { stop(); cancel(nil) }
-}
-
-// withGrace returns a context that ends after the timeout, or 50 ms after ctx. Most replies arrive within that time, and if
-// we know the result of a request, it is easy to undo. The context has no deadline, because gRPC would send it as a header
-// that is different each time, which costs CPU time.
-func withGrace(ctx context.Context, timeout time.Duration) (context.Context, func()) {
-	call, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	timer := time.AfterFunc(timeout, cancel)
-	stop := context.AfterFunc(ctx, func() { timer.Reset(50 * time.Millisecond) })
-	return call, func() { stop(); timer.Stop(); cancel() }
 }

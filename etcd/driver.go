@@ -7,6 +7,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/fencelock/fencelock"
@@ -18,6 +19,9 @@ type driver struct {
 	client *clientv3.Client
 	leases pb.LeaseClient // uses the connection of client, and with it the credentials and retries
 
+	calls, renewals lane // renewals have their own, so they never wait behind other calls
+	latency         latency
+
 	mu       sync.Mutex
 	closed   bool
 	sessions []*session          // until they are closed
@@ -25,23 +29,44 @@ type driver struct {
 }
 
 func newDriver(client *clientv3.Client) *driver {
-	return &driver{client: client, leases: pb.NewLeaseClient(client.ActiveConnection()), attempts: make(map[string]*attempt)}
+	return &driver{
+		client: client, leases: pb.NewLeaseClient(client.ActiveConnection()),
+		calls: make(lane, maxCalls), renewals: make(lane, maxRenewals),
+		attempts: make(map[string]*attempt),
+	}
 }
 
 // Try implements lease.Driver.
 func (d *driver) Try(ctx context.Context, r lease.Request) (lease.Grant, error) {
-	d.mu.Lock()
-	hasLease := len(d.sessions) > 0
-	d.mu.Unlock()
-	if !hasLease { // if the lock is not free, we do not even need a lease
-		call, cancel := context.WithTimeout(ctx, time.Second)
-		resp, err := d.client.Get(call, queuePrefix(r.Key), oldest...)
-		cancel()
-		if err == nil && len(resp.Kvs) > 0 && !(r.Shared && isShared(resp.Kvs[0], r.Key)) {
-			return lease.Grant{}, &fencelock.HeldError{Holder: holderOf(resp.Kvs[0])}
-		}
+	if holder := d.holderIfNoLease(ctx, r); holder != nil {
+		return lease.Grant{}, &fencelock.HeldError{Holder: holderOf(holder)}
 	}
 	return d.acquire(ctx, r, false)
+}
+
+// holderIfNoLease spares a Locker its first lease if the lock is taken. It returns the key of the
+// holder, or nil if it has not found one.
+func (d *driver) holderIfNoLease(ctx context.Context, r lease.Request) *mvccpb.KeyValue {
+	if d.hasLease() || d.calls.enter(ctx) != nil {
+		return nil
+	}
+	defer d.calls.leave()
+	if d.hasLease() { // a call before this one has got it
+		return nil
+	}
+	call, cancel := context.WithTimeout(ctx, d.latency.timeout(0))
+	defer cancel()
+	resp, err := d.client.Get(call, queuePrefix(r.Key), oldest...)
+	if err != nil || len(resp.Kvs) == 0 || r.Shared && isShared(resp.Kvs[0], r.Key) {
+		return nil
+	}
+	return resp.Kvs[0]
+}
+
+func (d *driver) hasLease() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.sessions) > 0
 }
 
 // Queue implements lease.Queuer.
@@ -52,12 +77,16 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 // acquire creates a key for the lock and, with queue, waits until it is the oldest. If the key or its lease is lost in the
 // meantime, acquire starts again.
 func (d *driver) acquire(ctx context.Context, r lease.Request, queue bool) (lease.Grant, error) {
-	for {
-		a, err := d.newAttempt(r)
+	for taken := ""; ; {
+		a, err := d.newAttempt(r, taken)
 		if err != nil {
 			return lease.Grant{}, lease.Definite(err)
 		}
 		g, err := d.attempt(ctx, a, queue)
+		if errors.Is(err, errKeyKept) {
+			taken = a.key
+			continue
+		}
 		if !errors.Is(err, fencelock.ErrLost) || ctx.Err() != nil {
 			return g, err
 		}
@@ -110,10 +139,12 @@ func (d *driver) Renew(ctx context.Context, _ []lease.Request, gs []lease.Grant,
 		g.State.(*attempt).session.askForHeartbeat(began)
 	}
 	const batch = 100 // by default, the server accepts 128 operations in a transaction
+	var checks sync.WaitGroup
 	for i := 0; i < len(gs); i += batch {
 		end := min(i+batch, len(gs))
-		d.checkKeys(ctx, gs[i:end], errs[i:end])
+		checks.Go(func() { d.checkKeys(ctx, gs[i:end], errs[i:end]) })
 	}
+	checks.Wait()
 	for i, g := range gs {
 		s := g.State.(*attempt).session
 		if errs[i] == nil {
@@ -129,7 +160,12 @@ func (d *driver) checkKeys(ctx context.Context, gs []lease.Grant, errs []error) 
 	for _, g := range gs {
 		gets = append(gets, clientv3.OpGet(g.State.(*attempt).key, clientv3.WithKeysOnly()))
 	}
-	resp, _, err := d.transact(ctx, nil, gets, nil)
+	var resp *clientv3.TxnResponse
+	err := d.renewals.enter(ctx)
+	if err == nil {
+		resp, _, err = d.send(ctx, nil, gets, nil)
+		d.renewals.leave()
+	}
 	for i, g := range gs {
 		a := g.State.(*attempt)
 		if errs[i] = err; err != nil {
@@ -140,7 +176,7 @@ func (d *driver) checkKeys(ctx context.Context, gs []lease.Grant, errs []error) 
 			continue
 		}
 		errs[i] = &fencelock.LostError{Reason: fencelock.Deleted}
-		if _, err := d.deleteKey(ctx, a); err == nil { // a request to create the key may have arrived late
+		if _, failed := d.deleteKey(ctx, d.renewals, a); failed == nil { // a request to create the key may have arrived late
 			d.forget(a)
 		}
 	}

@@ -20,15 +20,23 @@ func code(err error) codes.Code {
 	return status.Code(err)
 }
 
-// hadNoEffect reports whether the server has refused a request, so that it has not changed anything and never will.
+// hadNoEffect reports whether the server has refused a request, so that it has not changed anything
+// and never will. The server checks a transaction's size, its permissions, its leases and its
+// revisions before it applies any part of it.
 func hadNoEffect(err error) bool {
 	switch code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated,
-		codes.FailedPrecondition, codes.ResourceExhausted, codes.OutOfRange, codes.Unimplemented:
+		codes.FailedPrecondition, codes.OutOfRange, codes.Unimplemented:
 		return true
 	}
-	return false
+	// Other errors with its code, ResourceExhausted, can follow the effect: that of isNoSpace, and
+	// gRPC's own for a reply that is too large.
+	return errors.Is(err, rpctypes.ErrTooManyRequests)
 }
+
+// isNoSpace reports whether the server has reached its quota. It may have applied the request all
+// the same (see quotaApplierV3 in its source), but it will not do so later.
+func isNoSpace(err error) bool { return errors.Is(err, rpctypes.ErrNoSpace) }
 
 // isTemporary reports whether a request failed because a member restarts or the cluster changes its leader. For a request that
 // was dropped at that moment, the server has no separate error code.

@@ -52,16 +52,28 @@
 // # Options
 //
 //   - [fencelock.MinHold] keeps the lock taken even if the process exits. etcd counts in whole seconds and has a shortest TTL,
-//     see [New]. So the lock may stay taken for about 3 seconds longer than you asked for.
+//     see [New]. So the lock may stay taken for about 3 seconds longer than you asked for. A restart of etcd or a change of
+//     its leader starts the time again, so it can be much longer then.
+//   - The TTL and MinHold can be as long as a lease of etcd: 9,000,000,000 seconds, or 285 years.
 //   - [fencelock.Shared] works. If all who share a lock die, their token stays on the server until somebody gets the lock alone.
 //     It is one small key.
-//   - [fencelock.Holder] needs no further request.
+//   - [fencelock.Holder] needs no further request. If 16 calls of a Locker want to share one lock at
+//     the same time, further ones do not learn who holds it.
+//
+// # Load
+//
+// A Locker has at most 64 calls in flight, and further ones wait for their turn. Renewals and
+// heartbeats do not wait behind them. A request without a reply is sent again after a second, or
+// after twice the recent latency if that is longer, and then after twice the time, up to a minute.
+// Locks are acquired, renewed and released if replies take up to a tenth of the TTL.
 //
 // # What it needs
 //
 //   - etcd 3.4.31 or later, but not 3.5.0 to 3.5.12. In other versions, a leader that has hung can end leases that were renewed
 //     in the meantime (etcd#15247), so a lock can have two holders.
 //   - If etcd requires a password, the permission to read and write all keys that begin with the prefix.
+//   - Auto-compaction, because etcd keeps the history of every lock. At its quota, Acquire fails.
+//     etcd 3.6 still renews and releases held locks, but refuses a release with MinHold.
 //   - The addresses of all members. If a client knows only one address for all of them, such as that of a Kubernetes
 //     Service, it has only one connection. If the member behind it hangs, the client needs DialKeepAliveTime plus
 //     DialKeepAliveTimeout to notice, and gRPC raises the first to at least 10 seconds. Make the TTL twice as long as
@@ -76,11 +88,13 @@ package etcd
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // Locker implements [fencelock.Locker] and [fencelock.Breaker]. It is safe for concurrent use.
@@ -96,9 +110,14 @@ type Locker struct {
 // When a holder dies, others get its lock up to a second after the TTL. If the cluster elects a new leader in the meantime,
 // the TTL starts again.
 func New(client *clientv3.Client, opts ...fencelock.Option) (*Locker, error) {
-	set, err := lease.Settings("etcd", opts)
+	set, err := lease.Options("etcd.New", option.ForLocker, opts)
 	if err != nil {
 		return nil, err
+	}
+	for _, field := range []option.Field{option.TTL, option.MinHold} {
+		if err = set.Limit(field, maxLease, "etcd grants no longer lease"); err != nil {
+			return nil, fmt.Errorf("fencelock: etcd.New: %w", err)
+		}
 	}
 	if client == nil || client.ActiveConnection() == nil {
 		return nil, errors.New("fencelock: etcd.New: the client is nil or has no connection; create one with clientv3.New")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // Fence protects data in etcd from holders that have lost their lock. It implements [fencelock.Fence] and is safe for
@@ -178,7 +179,7 @@ type records struct {
 }
 
 func newRecords(what string, client *clientv3.Client, opts []fencelock.Option) (records, error) {
-	set, err := lease.PrefixOf("etcd."+what, opts)
+	set, err := lease.Options("etcd."+what, option.ForNames, opts)
 	if err == nil && client == nil {
 		err = fmt.Errorf("fencelock: etcd.%s: the client is nil; create one with clientv3.New", what)
 	}

@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -29,6 +28,10 @@ func (d *driver) inspect(ctx context.Context, key string) (queue []*mvccpb.KeyVa
 
 // Status implements lease.Inspector.
 func (d *driver) Status(ctx context.Context, key string) (s fencelock.Status, err error) {
+	if err = d.calls.enter(ctx); err != nil {
+		return s, err
+	}
+	defer d.calls.leave()
 	queue, holders, record, err := d.inspect(ctx, key)
 	if err != nil || len(queue) == 0 {
 		return s, err
@@ -59,6 +62,10 @@ func (d *driver) Status(ctx context.Context, key string) (s fencelock.Status, er
 // Break implements lease.Inspector. If a lock is shared, it deletes all shared keys, and those of processes that are waiting
 // queue again. If the record of the token stayed, the next ones would get the same token.
 func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) error {
+	if err := d.calls.enter(ctx); err != nil {
+		return err
+	}
+	defer d.calls.leave()
 	queue, _, _, err := d.inspect(ctx, key)
 	if err != nil || len(queue) == 0 {
 		return err
@@ -72,7 +79,7 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 		if token, err := firstToken(holder.CreateRevision); err != nil || token != first {
 			return err
 		}
-		if strings.HasPrefix(string(holder.Value), keptMark) {
+		if isKept(holder) {
 			return d.endKept(ctx, holder.Lease)
 		}
 		allowed = clientv3.Compare(clientv3.CreateRevision(string(holder.Key)), "=", holder.CreateRevision) // it may have been created again

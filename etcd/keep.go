@@ -2,8 +2,10 @@ package etcd
 
 import (
 	"context"
+	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/fencelock/fencelock"
@@ -15,7 +17,6 @@ import (
 func (d *driver) Keep(ctx context.Context, _ lease.Request, g lease.Grant, left time.Duration) error {
 	a := g.State.(*attempt)
 	d.setState(a, keeping, nil)
-	d.retire(a.session)
 	if a.mayReappear { // the server may still receive a request to create the key
 		_, _, err := d.transact(ctx, nil, []clientv3.Op{a.cancelledMark()}, nil)
 		if err != nil && !isLeaseNotFound(err) {
@@ -25,7 +26,7 @@ func (d *driver) Keep(ctx context.Context, _ lease.Request, g lease.Grant, left 
 	if a.keptBy == 0 {
 		a.keptBy = newLeaseID()
 	}
-	if _, _, err := d.grantLease(ctx, a.keptBy, wholeSeconds(left)); err != nil {
+	if err := d.grantKeeping(ctx, a.keptBy, left); err != nil {
 		return err
 	}
 	kept := keptMark + a.value
@@ -47,9 +48,21 @@ func (d *driver) Keep(ctx context.Context, _ lease.Request, g lease.Grant, left 
 	return nil
 }
 
+// grantKeeping gets the lease that keeps a key for the time left.
+func (d *driver) grantKeeping(ctx context.Context, id int64, left time.Duration) error {
+	if err := d.calls.enter(ctx); err != nil {
+		return err
+	}
+	defer d.calls.leave()
+	_, _, err := d.grantLease(ctx, id, wholeSeconds(left))
+	return err
+}
+
 // keptMark is what the value of a kept key begins with. So the key does not belong to its attempt any more, and no copy of the
 // request can change it again.
 const keptMark = "kept-"
+
+func isKept(kv *mvccpb.KeyValue) bool { return strings.HasPrefix(string(kv.Value), keptMark) }
 
 // endKept revokes the lease of a kept key, which deletes the key.
 func (d *driver) endKept(ctx context.Context, id int64) error {

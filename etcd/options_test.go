@@ -38,6 +38,25 @@ func TestAKeptLockKeepsItsOwnProcessOut(t *testing.T) {
 	release(t, other)
 }
 
+func TestItsOwnProcessWaitsBehindAKeptLock(t *testing.T) {
+	e := testserver.SharedEtcd(t)
+	l, c, name := open(t, one(e)), client(t, e.Addr()), t.Name()
+	lock := acquire(t, l, name, fencelock.MinHold(time.Hour))
+	for range 3 {
+		release(t, lock)
+		kept := queue(t, c, name)[0]
+		_, err := l.TryAcquire(long(t), name)
+		require.ErrorIs(t, err, fencelock.ErrHeld)
+		got := wants(t, c, l, name, fencelock.MinHold(time.Hour))
+		require.Equal(t, kept, queue(t, c, name)[0])
+		require.Empty(t, got, "two holders")
+		require.NoError(t, l.Break(long(t), name, lock.Token()))
+		last := lock.Token()
+		lock = receive(t, got)
+		require.Greater(t, lock.Token(), last)
+	}
+}
+
 // The server keeps the lock, but its reply gets lost. The repeated request must neither fail nor change the key again.
 func TestALockIsKeptAlthoughTheReplyIsLost(t *testing.T) {
 	t.Parallel()

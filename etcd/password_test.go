@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -114,4 +115,17 @@ func TestAWaiterIsNotifiedAfterItsTokenHasExpired(t *testing.T) {
 	require.Contains(t, steps, watchRefused, "otherwise this shows nothing")
 	require.Equal(t, askedForWatch, steps[slices.Index(steps, watchRefused)+1], "it does not fall back on polling")
 	release(t, kept)
+}
+
+// A new session would need a new stream for its heartbeats.
+func TestMinHoldDoesNotCheckThePasswordEachTime(t *testing.T) {
+	t.Parallel()
+	const locks = 20
+	e, _ := withPassword(t)
+	l := openAs(t, e)
+	for i := range locks {
+		testlock.Cycle(t, l, fmt.Sprint(i), fencelock.MinHold(time.Minute))
+	}
+	require.Less(t, received(e, "Authenticate"), locks/2)
+	require.Less(t, received(e, "LeaseGrant"), locks+locks/2, "one for each lock, and one for the session")
 }

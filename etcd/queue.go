@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 // waitForPredecessor returns when no key is older than that of the attempt. It watches only the predecessor. So when a key
@@ -45,7 +46,7 @@ func (d *driver) waitForDeletion(ctx context.Context, a *attempt) error {
 			return nil
 		}
 		if deleted == nil {
-			pause(ctx, min(timeout, time.Second))
+			_ = backoff.Sleep(ctx, min(timeout, time.Second))
 			return context.Cause(ctx)
 		}
 		select {
@@ -71,7 +72,7 @@ const (
 // The responses to keyRequests.
 const (
 	ownKey   = iota // the key of the attempt
-	firstKey        // the oldest key, which belongs to a holder
+	firstKey        // the oldest key, which belongs to a holder; an attempt in a crowd does not ask for it
 )
 
 // These are variables because it takes time to build the options.
@@ -91,7 +92,10 @@ func (a *attempt) queueRequests() []clientv3.Op {
 
 // keyRequests returns the requests that find out whether the key of an attempt exists, and who has the lock.
 func (a *attempt) keyRequests() []clientv3.Op {
-	return []clientv3.Op{clientv3.OpGet(a.key, clientv3.WithKeysOnly()), clientv3.OpGet(queuePrefix(a.request.Key), oldest...)}
+	if a.inCrowd {
+		return []clientv3.Op{clientv3.OpGet(a.key)}
+	}
+	return []clientv3.Op{clientv3.OpGet(a.key), clientv3.OpGet(queuePrefix(a.request.Key), oldest...)}
 }
 
 // endOfBlockingKeys is the end of the keys in the queue that can keep the lock from the attempt. Those who share a lock only wait for
@@ -105,6 +109,9 @@ func (a *attempt) endOfBlockingKeys() string {
 
 // seen returns the first key that one of the requests in a transaction has found, or nil.
 func seen(responses []*pb.ResponseOp, which int) *mvccpb.KeyValue {
+	if which >= len(responses) {
+		return nil
+	}
 	if kvs := responses[which].GetResponseRange().Kvs; len(kvs) > 0 {
 		return kvs[0]
 	}
@@ -148,7 +155,7 @@ func (s *session) watch(ctx context.Context, key string) (deleted clientv3.Watch
 		watch, cancel := context.WithCancel(stream)
 		forgetCaller := context.AfterFunc(ctx, cancel)
 		after := time.Now()
-		timer := time.AfterFunc(2*time.Second, cancel)
+		timer := time.AfterFunc(2*s.driver.latency.timeout(0), cancel) // the stream may have to be opened first
 		deleted = s.driver.client.Watch(watch, key, clientv3.WithCreatedNotify(), clientv3.WithFilterPut())
 		resp, ok := <-deleted
 		timedOut := !timer.Stop()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -11,8 +12,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 // session is a lease of etcd. All attempts of a Locker with the same TTL share it, and the server deletes their keys when
@@ -33,14 +37,15 @@ type session struct {
 	// The stream for heartbeats. Only run uses it.
 	stream      pb.Lease_LeaseKeepAliveClient // nil if the next heartbeat needs a new one
 	closeStream context.CancelFunc
+	expired     time.Duration // the timeout that the last heartbeat has exceeded, or 0
 
 	// driver.mu protects the rest.
-	ttl       time.Duration       // what the server has granted
-	since     time.Time           // when the last confirmed heartbeat was sent; zero until the lease is granted
-	wanted    time.Time           // somebody needs a heartbeat that is sent later than this
-	confirmed chan struct{}       // closed and replaced whenever since changes
-	attempts  map[string]*attempt // by key: those that may have something on the server
-	retired   bool                // takes no new attempts, and ends with the last one
+	ttl       time.Duration                  // what the server has granted
+	since     time.Time                      // when the last confirmed heartbeat was sent; zero until the lease is granted
+	wanted    time.Time                      // somebody needs a heartbeat that is sent later than this
+	confirmed chan struct{}                  // closed and replaced whenever since changes
+	attempts  map[string]map[string]*attempt // by stem and key: those that may have something on the server
+	retired   bool                           // takes no new attempts, and ends with the last one
 
 	// The stream for watches, see queue.go.
 	watches      context.Context // nil if the next watch needs a new one
@@ -54,7 +59,7 @@ func (d *driver) newSessionLocked(seconds int64) *session {
 	s := &session{
 		driver: d, id: newLeaseID(), seconds: seconds,
 		wake: make(chan struct{}, 1), closed: make(chan struct{}), confirmed: make(chan struct{}),
-		attempts: make(map[string]*attempt),
+		attempts: make(map[string]map[string]*attempt),
 	}
 	s.ctx, s.end = context.WithCancelCause(context.Background())
 	d.sessions = append(d.sessions, s)
@@ -80,7 +85,7 @@ func (s *session) run() {
 	s.openers.Wait()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, a := range s.attempts {
+	for a := range s.attemptsLocked() {
 		d.forgetLocked(a)
 	}
 	d.sessions = slices.DeleteFunc(d.sessions, func(other *session) bool { return other == s })
@@ -98,28 +103,34 @@ func (s *session) grant() error {
 
 func newLeaseID() int64 { return 1 + rand.Int64N(1<<63-1) }
 
+// maxLease is the longest TTL that the server grants.
+const maxLease = clientv3.MaxLeaseTTL * time.Second
+
 func wholeSeconds(ttl time.Duration) int64 { return int64((ttl + time.Second - 1) / time.Second) }
 
 // grantLease asks for a lease until the server answers. It returns from when the TTL counts, and the TTL, which may be longer
 // than the one asked for.
 func (d *driver) grantLease(ctx context.Context, id, seconds int64) (since time.Time, granted int64, err error) {
-	first := time.Now()
+	first, timeout := time.Now(), d.latency.timeout(0)
 	for {
-		call, cancel := context.WithTimeout(ctx, time.Second)
+		call, cancel := context.WithTimeout(ctx, timeout)
 		sent := time.Now()
 		resp, err := d.leases.LeaseGrant(call, &pb.LeaseGrantRequest{ID: id, TTL: seconds})
-		timedOut := call.Err() != nil
+		timedOut := call.Err() != nil || code(err) == codes.DeadlineExceeded // the server may notice first
 		cancel()
 		switch err = rpctypes.Error(err); {
 		case err == nil:
+			d.latency.observe(sent)
 			return sent, resp.TTL, nil
 		case errors.Is(err, rpctypes.ErrLeaseExist): // it was granted before, but the reply got lost
+			d.latency.observe(sent)
 			return first, seconds, nil
 		case ctx.Err() != nil:
 			return sent, 0, context.Cause(ctx)
 		case timedOut:
+			timeout = d.latency.timeout(timeout)
 		case isTemporary(err) && time.Since(first) < time.Second: // not for longer, because the address may be wrong
-			pause(ctx, 50*time.Millisecond)
+			_ = backoff.Sleep(ctx, retryPause)
 		default:
 			return sent, 0, err
 		}
@@ -142,7 +153,7 @@ func (s *session) sendHeartbeats() error {
 			if err := s.sendHeartbeat(); isLeaseNotFound(err) {
 				return leaseEnded(err)
 			} else if err != nil {
-				pause(s.ctx, 50*time.Millisecond)
+				_ = backoff.Sleep(s.ctx, retryPause)
 			}
 		default:
 			select {
@@ -160,19 +171,24 @@ func (s *session) sendHeartbeats() error {
 // 65 ms of CPU time. After an error or a timeout, the stream is not used again. Otherwise the late reply to one heartbeat
 // could be taken for the reply to the next one, and we would believe in a lease that has expired.
 func (s *session) sendHeartbeat() (err error) {
-	timeout := min(s.ttl/4, 2*time.Second)
+	needed := s.driver.latency.timeout(s.expired)
+	timeout := min(s.ttl/4, max(needed, 2*time.Second))
 	var ctx context.Context
 	if s.stream == nil {
 		if s.driver.client.Username != "" {
 			// After the restart of a member, many clients open a stream at the same time. The server checks their passwords
 			// even if they have given up, so impatience would only make it slower.
-			timeout = min(s.ttl/2, 5*time.Second)
+			timeout = min(s.ttl/2, max(2*needed, 5*time.Second))
 		}
 		ctx, s.closeStream = context.WithCancel(s.ctx)
 	}
 	timer := time.AfterFunc(timeout, s.closeStream)
 	defer func() {
-		if !timer.Stop() || err != nil {
+		s.expired = 0
+		if !timer.Stop() {
+			s.expired = timeout
+		}
+		if s.expired > 0 || err != nil {
 			s.closeStream()
 			s.stream = nil
 		}
@@ -191,6 +207,7 @@ func (s *session) sendHeartbeat() (err error) {
 	case resp.TTL <= 0:
 		return rpctypes.ErrLeaseNotFound
 	}
+	s.driver.latency.observe(sent)
 	s.confirm(sent, resp.TTL)
 	return nil
 }
@@ -254,21 +271,37 @@ func (s *session) revoke() {
 	// the TTL is zero. Then one attempt is enough, because nobody has used the lease.
 	_, ttl := s.lastHeartbeat()
 	expiry := time.Now().Add(ttl)
-	for wait := 10 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		ctx, cancel := context.WithTimeout(s.driver.client.Ctx(), time.Second)
+	pauses := backoff.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
+	for timeout := s.driver.latency.timeout(0); ; {
+		ctx, cancel := context.WithTimeout(s.driver.client.Ctx(), timeout)
 		_, err := s.driver.leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: s.id})
+		if code(err) == codes.DeadlineExceeded { // but it is of no use to wait until long after the expiry
+			timeout = min(s.driver.latency.timeout(timeout), max(time.Until(expiry), minTimeout))
+		}
 		cancel()
 		switch {
 		case err == nil, isLeaseNotFound(rpctypes.Error(err)), s.driver.client.Ctx().Err() != nil, time.Now().After(expiry):
 			return
 		}
-		pause(s.driver.client.Ctx(), wait)
+		_ = pauses.Sleep(s.driver.client.Ctx())
+	}
+}
+
+func (s *session) attemptsLocked() iter.Seq[*attempt] {
+	return func(yield func(*attempt) bool) {
+		for _, siblings := range s.attempts {
+			for _, a := range siblings {
+				if !yield(a) {
+					return
+				}
+			}
+		}
 	}
 }
 
 // hasWaiterLocked reports whether an attempt waits in a queue. Its key needs the lease.
 func (s *session) hasWaiterLocked() bool {
-	for _, a := range s.attempts {
+	for a := range s.attemptsLocked() {
 		if a.state == waiting {
 			return true
 		}
@@ -279,7 +312,7 @@ func (s *session) hasWaiterLocked() bool {
 // inUseLocked reports whether anybody holds a lock, or waits for one. What is being removed does not count, because it is
 // deleted together with the lease.
 func (s *session) inUseLocked() bool {
-	for _, a := range s.attempts {
+	for a := range s.attemptsLocked() {
 		if a.state != removing {
 			return true
 		}
@@ -312,11 +345,4 @@ func (d *driver) endSessions(ctx context.Context, all bool) error {
 		return errors.New("etcd: the lease is still in use, because another call has started")
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -48,23 +49,43 @@ func (d *driver) settleToken(ctx context.Context, a *attempt, g *lease.Grant) er
 			version = a.sharedToken.ModRevision
 		}
 		resp, _, err := d.transact(ctx,
-			[]clientv3.Cmp{a.isInQueue(), clientv3.Compare(clientv3.ModRevision(record), "=", version)}, []clientv3.Op{change}, nil)
+			[]clientv3.Cmp{a.isInQueue(), clientv3.Compare(clientv3.ModRevision(record), "=", version)}, []clientv3.Op{change},
+			[]clientv3.Op{clientv3.OpGet(a.key, clientv3.WithKeysOnly()), clientv3.OpGet(record)})
 		if err != nil || resp.Succeeded {
 			return err
 		}
-		if err := d.findPredecessor(ctx, a); err != nil { // somebody else has changed the record
-			return err
+		if own := seen(resp.Responses, 0); own == nil || own.CreateRevision != a.revision {
+			return &fencelock.LostError{Reason: fencelock.Deleted}
 		}
+		a.sharedToken = seen(resp.Responses, 1) // somebody else has changed the record
 	}
 	return nil
 }
 
 // leaveRequests returns the requests that remove the attempt from the queue.
-func (a *attempt) leaveRequests() []clientv3.Op {
-	ops := []clientv3.Op{clientv3.OpDelete(a.key)}
-	if a.request.Shared {
-		onlyOne := clientv3.Compare(clientv3.CreateRevision(sharedPrefix(a.request.Key)), "=", a.revision).WithPrefix()
-		ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{onlyOne}, []clientv3.Op{clientv3.OpDelete(sharedTokenKey(a.request.Key))}, nil))
+func (d *driver) leaveRequests(a *attempt) []clientv3.Op {
+	if !a.request.Shared {
+		return []clientv3.Op{clientv3.OpDelete(a.key)}
 	}
-	return ops
+	onlyOne := clientv3.Compare(clientv3.CreateRevision(sharedPrefix(a.request.Key)), "=", a.revision).WithPrefix()
+	deleteToken := clientv3.OpTxn([]clientv3.Cmp{onlyOne}, []clientv3.Op{clientv3.OpDelete(sharedTokenKey(a.request.Key))}, nil)
+	// For onlyOne, the server reads all shared keys. One other key that still exists spares it that.
+	if other := d.siblingKey(a); other != "" {
+		isGone := clientv3.Compare(clientv3.CreateRevision(other), "=", 0)
+		deleteToken = clientv3.OpTxn([]clientv3.Cmp{isGone}, []clientv3.Op{deleteToken}, nil)
+	}
+	return []clientv3.Op{clientv3.OpDelete(a.key), deleteToken}
+}
+
+// siblingKey returns the key of any other attempt of the session that has entered the queue to
+// share the same lock, or "".
+func (d *driver) siblingKey(a *attempt) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for key, other := range a.session.attempts[a.stem] {
+		if other != a && other.state != entering {
+			return key
+		}
+	}
+	return ""
 }

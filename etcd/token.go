@@ -10,7 +10,7 @@ import (
 // Each key gives 4096 tokens. The first one is the revision in which the key was created, times 4096. Among the keys of one
 // lock, the revisions are in the order of the grants. The revision in the header of a reply does not have this property,
 // because it belongs to the whole store: a later grant can be read at the same revision.
-const tokenBits = 12
+const tokenBits = lease.TokenBits
 
 // firstToken returns the first token that a revision gives.
 func firstToken(revision int64) (fencelock.Token, error) {
