@@ -56,13 +56,13 @@ const anyVersion = -1
 // enterQueue creates the node of an attempt. It returns the node's predecessor, or "" if there is none. If the container does not
 // have the version that it must have, enterQueue creates nothing and returns gozk.ErrBadVersion.
 func (d *driver) enterQueue(ctx context.Context, a *attempt) (predecessor string, err error) {
-	err = d.createNode(ctx, a)
+	err = d.createNode(ctx, a, a.create)
 	for errors.Is(err, gozk.ErrNoNode) { // the server removes empty containers
 		if err = d.createContainer(ctx, a.session, a.queue); err == nil {
 			if a.version != anyVersion {
 				a.version = 0 // that of a new container
 			}
-			err = d.createNode(ctx, a)
+			err = d.createNode(ctx, a, a.create)
 		}
 	}
 	if err != nil {
@@ -89,7 +89,7 @@ func (d *driver) enterQueue(ctx context.Context, a *attempt) (predecessor string
 }
 
 // createNode makes the call that creates the node. If ctx ends, the call goes on, and remove waits for it.
-func (d *driver) createNode(ctx context.Context, a *attempt) error {
+func (d *driver) createNode(ctx context.Context, a *attempt, create func(*gozk.Conn, []gozk.ACL) error) error {
 	client, end, err := a.session.Begin(ctx)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (d *driver) createNode(ctx context.Context, a *attempt) error {
 	go func() {
 		defer close(created)
 		sent := time.Now()
-		err := a.create(client, d.acl)
+		err := create(client, d.acl)
 		if a.createErr = end(err); err == nil {
 			a.session.Confirm(sent)
 		}
@@ -116,14 +116,12 @@ func (d *driver) createNode(ctx context.Context, a *attempt) error {
 // second operation says when that was, and how many nodes there are in the container. So a lock that nobody else wants
 // needs no further request.
 func (a *attempt) create(client *gozk.Conn, acl []gozk.ACL) error {
-	path := a.queue + "/" + nodeName(a.request)
-	results, err := client.Multi(
-		&gozk.CreateRequest{Path: path, Data: []byte(a.request.Holder), Acl: acl, Flags: gozk.FlagEphemeralSequential},
-		&gozk.SetDataRequest{Path: a.queue, Version: a.version},
-	)
+	node := a.nodeRequest(acl)
+	results, err := client.Multi(node, &gozk.SetDataRequest{Path: a.queue, Version: a.version})
+	var path string
 	if len(results) == 2 && errors.Is(results[1].Error, gozk.ErrNoAuth) && !a.request.Shared { // see deleteNode
 		// We may not write to this container. Creating nodes is enough, but needs more requests.
-		path, err = client.Create(path, []byte(a.request.Holder), gozk.FlagEphemeralSequential, acl)
+		path, err = client.Create(node.Path, node.Data, node.Flags, node.Acl)
 		a.version = anyVersion
 	} else if err == nil {
 		path = results[0].String
@@ -134,6 +132,11 @@ func (a *attempt) create(client *gozk.Conn, acl []gozk.ACL) error {
 		a.node = strings.TrimPrefix(path, a.queue+"/")
 	}
 	return err
+}
+
+func (a *attempt) nodeRequest(acl []gozk.ACL) *gozk.CreateRequest {
+	path := a.queue + "/" + nodeName(a.request)
+	return &gozk.CreateRequest{Path: path, Data: []byte(a.request.Holder), Acl: acl, Flags: gozk.FlagEphemeralSequential}
 }
 
 // findPredecessor returns the node that an attempt has to wait for, or "" if there is none. Then there will never be one.

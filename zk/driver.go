@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	gozk "github.com/go-zookeeper/zk"
 
@@ -19,11 +20,16 @@ type driver struct {
 	prefix string
 	tree   tree
 	acl    []gozk.ACL
+	warn   func(error) // tells the observer, unless the error is nil
+
+	// The last look at a queue found no container. So try expects the same of the next name.
+	lastWasNew atomic.Bool
 
 	mu           sync.Mutex
 	closed       bool
 	session      *zksession.Session  // nil if there is none
 	attempts     map[string]*attempt // by id, of this session
+	size         sessionSize         // of attempts
 	lastReleased emptyQueue          // of the last exclusive lock that this session has released, see recallVersion
 }
 
@@ -52,18 +58,7 @@ func (d *driver) try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 	if err != nil {
 		return lease.Grant{}, err
 	}
-	var predecessor string
-	known := d.recallVersion(a)
-	if known {
-		predecessor, err = d.enterQueue(ctx, a)
-	}
-	if !known || errors.Is(err, gozk.ErrBadVersion) {
-		if err := a.checkFree(ctx); err != nil {
-			d.forget(a)
-			return lease.Grant{}, err
-		}
-		predecessor, err = d.enterQueue(ctx, a)
-	}
+	predecessor, err := d.enterIfFree(ctx, a)
 	if errors.Is(err, gozk.ErrBadVersion) { // the lock was free when we looked, but then somebody else got it
 		d.forget(a)
 		return lease.Grant{}, fencelock.ErrHeld
@@ -80,6 +75,33 @@ func (d *driver) try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 		return lease.Grant{}, err
 	}
 	return d.hold(ctx, a)
+}
+
+// enterIfFree is like enterQueue, but it returns a *fencelock.HeldError if the lock is taken. It
+// skips the look at the queue if it can guess what that would show.
+func (d *driver) enterIfFree(ctx context.Context, a *attempt) (predecessor string, err error) {
+	var entered bool
+	if d.recallVersion(a) {
+		if predecessor, err = d.enterQueue(ctx, a); !errors.Is(err, gozk.ErrBadVersion) {
+			return predecessor, err
+		}
+	} else if d.lastWasNew.Load() {
+		if entered, err = d.enterNewQueue(ctx, a); entered || err != nil {
+			return "", err
+		}
+	}
+	isNew, err := a.checkFree(ctx)
+	d.lastWasNew.Store(isNew)
+	if err != nil {
+		d.forget(a)
+		return "", err
+	}
+	if isNew {
+		if entered, err = d.enterNewQueue(ctx, a); entered || err != nil {
+			return "", err
+		}
+	}
+	return d.enterQueue(ctx, a)
 }
 
 // recallVersion saves try the look at the queue, which is one of three requests. If the last lock that this Locker has released is
@@ -243,17 +265,21 @@ func (d *driver) close(ctx context.Context) error {
 // newAttempt returns an attempt in the present session. If there is none, it opens one.
 func (d *driver) newAttempt(r lease.Request) (*attempt, error) {
 	d.mu.Lock()
-	defer d.mu.Unlock()
 	if d.closed {
+		d.mu.Unlock()
 		return nil, fencelock.ErrClosed
 	}
 	if d.session == nil || d.session.Err() != nil {
 		d.session = zksession.Open(d.config)
 		d.attempts = make(map[string]*attempt) // the nodes of the others have gone with their session
 		d.lastReleased = emptyQueue{}          // by now, the container may have been deleted and created again
+		d.size = sessionSize{}
 	}
 	a := &attempt{session: d.session, request: r, queue: d.queue(r.Key), version: anyVersion}
 	d.attempts[r.Attempt] = a
+	warning := d.size.add(a)
+	d.mu.Unlock()
+	d.warn(warning)
 	return a, nil
 }
 
@@ -269,5 +295,6 @@ func (d *driver) forget(a *attempt) {
 	defer d.mu.Unlock()
 	if d.attempts[a.request.Attempt] == a {
 		delete(d.attempts, a.request.Attempt)
+		d.size.remove(a)
 	}
 }

@@ -94,6 +94,9 @@ func onlySnapshot(t *testing.T, z *testserver.ZooKeeper) (file string) {
 
 // If the zxid does not fit into a token, Acquire returns an error and deletes the node.
 func TestTheLastEpoch(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	z := testserver.StartZooKeeper(t, testserver.NoReaping, "-Dzookeeper.digest.enabled=false")
 	z.Kill() // it has taken a snapshot when it started
@@ -208,6 +211,9 @@ func TestASessionThatExpiredIsReplaced(t *testing.T) {
 
 // A server that restarts still knows its sessions, so the lock is held all the time.
 func TestAServersRestartIsSurvived(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	z := testserver.StartZooKeeper(t)
 	l := open(t, one(z), fencelock.TTL(60*time.Second))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/zksession"
 )
 
@@ -157,7 +158,7 @@ type records struct {
 }
 
 func newRecords(what string, client Client, opts []fencelock.Option) (r records, err error) {
-	set, err := lease.PrefixOf("zk."+what, opts, aclKey)
+	set, err := lease.Options("zk."+what, option.ForNames, opts, aclKey)
 	if err != nil {
 		return r, err
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/fencelock/fencelock/internal/zksession"
 )
 
-// children returns the children of a container and its version, or none and 0 if the container does not exist. A server may be
+// children returns the children of a container and its Stat, or none and nil if the container does not exist. A server may be
 // behind the others, but it knows at least what this session has written.
-func children(ctx context.Context, s *zksession.Session, container string) (nodes []string, version int32, err error) {
+func children(ctx context.Context, s *zksession.Session, container string) (nodes []string, stat *gozk.Stat, err error) {
 	type answer struct {
 		nodes []string
 		stat  *gozk.Stat
@@ -23,11 +23,11 @@ func children(ctx context.Context, s *zksession.Session, container string) (node
 	})
 	switch {
 	case errors.Is(err, gozk.ErrNoNode):
-		return nil, 0, nil
+		return nil, nil, nil
 	case err != nil:
-		return nil, 0, err
+		return nil, nil, err
 	}
-	return a.nodes, a.stat.Version, nil
+	return a.nodes, a.stat, nil
 }
 
 // latestChildren is like children, but the server first catches up with the leader.
@@ -46,22 +46,26 @@ func catchUp(ctx context.Context, s *zksession.Session, container string) error 
 }
 
 // checkFree returns nil if nobody in the queue keeps the lock from an attempt, and notes the version that the container must then
-// still have. Otherwise it returns a *fencelock.HeldError that names the holder.
-func (a *attempt) checkFree(ctx context.Context) error {
+// still have. Otherwise it returns a *fencelock.HeldError that names the holder. isNew says that there is no container.
+func (a *attempt) checkFree(ctx context.Context) (isNew bool, _ error) {
 	for {
-		nodes, version, err := children(ctx, a.session, a.queue)
+		nodes, container, err := children(ctx, a.session, a.queue)
 		if err != nil {
-			return err
+			return false, err
 		}
 		if _, length := firstOf(a.blockingNodes(nodes)); length == 0 {
-			a.version = version
-			if a.request.Shared { // others may come to share the lock, too
+			switch {
+			case a.request.Shared: // others may come to share the lock, too
 				a.version = anyVersion
+			case container == nil:
+				a.version = 0
+			default:
+				a.version = container.Version
 			}
-			return nil
+			return container == nil, nil
 		}
 		if err := catchUp(ctx, a.session, a.queue); err != nil { // the server may not know of a release yet
-			return err
+			return false, err
 		}
 		first, _ := firstOf(nodes)
 		holder, err := readNode(ctx, a.session, a.queue+"/"+first)
@@ -69,7 +73,7 @@ func (a *attempt) checkFree(ctx context.Context) error {
 			err = &fencelock.HeldError{Holder: holder.data}
 		}
 		if !errors.Is(err, gozk.ErrNoNode) {
-			return err
+			return false, err
 		}
 	}
 }

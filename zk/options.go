@@ -27,7 +27,8 @@ const (
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // Dialer sets the function that connects to a server, for example with TLS. The default is plain TCP. ctx limits the time
-// for connecting, and not the life of the connection. Dialer is for New only.
+// for connecting, and not the life of the connection. The function gets the addresses as they were given
+// to New, so it is up to it to try all IP addresses of a name. Dialer is for New only.
 func Dialer(dial func(ctx context.Context, network, addr string) (net.Conn, error)) fencelock.Option {
 	return func(s *option.Set) { s.Put(dialerKey, dialFunc(dial)) }
 }
@@ -51,12 +52,12 @@ func ACL(acl ...gozk.ACL) fencelock.Option {
 
 // sessionConfig checks the options of New that describe the session.
 func sessionConfig(servers []string, set option.Set) (zksession.Config, error) {
-	c := zksession.Config{Timeout: set.TTL.Truncate(time.Millisecond), Dial: new(net.Dialer).DialContext}
+	c := zksession.Config{Timeout: set.TTL.Truncate(time.Millisecond), Dial: new(net.Dialer).DialContext, Lookup: net.DefaultResolver.LookupHost}
 	if len(servers) == 0 {
 		return c, errors.New("no servers were given; pass at least one address, such as localhost:2181")
 	}
-	if c.Timeout.Milliseconds() > math.MaxInt32 {
-		return c, fmt.Errorf("option TTL(%v) is longer than a session can last; the maximum is %v", set.TTL, math.MaxInt32*time.Millisecond)
+	if err := option.CheckLongest("TTL", c.Timeout, math.MaxInt32*time.Millisecond, "a session can last no longer"); err != nil {
+		return c, err
 	}
 	for i, addr := range servers {
 		if addr == "" {
@@ -69,6 +70,7 @@ func sessionConfig(servers []string, set option.Set) (zksession.Config, error) {
 	}
 	rand.Shuffle(len(c.Servers), func(i, j int) { c.Servers[i], c.Servers[j] = c.Servers[j], c.Servers[i] })
 	if dial := set.Own(dialerKey); dial != nil {
+		c.Lookup = nil // TLS and proxies need the name
 		if c.Dial, _ = dial.(dialFunc); c.Dial == nil {
 			return c, errors.New("option Dialer(nil): the function is nil")
 		}

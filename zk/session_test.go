@@ -45,6 +45,7 @@ func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 	eventually(t, func() bool { return renewals.Load() > before+3 || lock.Err() != nil }, "renewed again and again, or lost")
 	require.NoError(t, lock.Err())
 	cancel()
+	p.Delay(testserver.ToClient, 0, 0)
 	all.Wait()
 	release(t, lock)
 }

@@ -4,10 +4,11 @@ import (
 	"fmt"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 )
 
 const (
-	tokenBits = 12                    // a grant has up to 4096 tokens
+	tokenBits = lease.TokenBits       // a grant has up to 4096 tokens
 	maxZxid   = 1<<(63-tokenBits) - 1 // the last one of epoch 2^19
 )
 

@@ -46,6 +46,9 @@
 //   - If the leader hangs, nobody gets a lock until there is another leader. That takes syncLimit times tickTime, which is
 //     10 s by default. Locks are kept in the meantime if the TTL is more than three times as long.
 //
+// Locks are acquired, renewed and released if replies take up to a tenth of the TTL. The longest TTL
+// is 24 days.
+//
 // While a process holds or awaits a lock, it sends a heartbeat every sixth of the TTL. This is also how a holder notices that
 // somebody has deleted its node. A waiter notices that when the node before its own is deleted, at the latest, and queues again.
 //
@@ -63,6 +66,8 @@
 //   - ZooKeeper 3.5.3 or later.
 //   - The permissions to read, create and delete nodes, see [ACL]. Shared locks also need the permission to write.
 //   - Containers for itself. It overwrites their data.
+//   - Less than 2 MiB of paths in one Locker, which makes about 20,000 locks with names of 36 bytes.
+//     The observer is warned at half of that. The page docs/consensus.md has the formula.
 //
 // The nodes have the same names as those of go-zookeeper's own Lock, so the two respect each other.
 package zk
@@ -86,12 +91,16 @@ type Locker struct {
 }
 
 // New returns a Locker for the ensemble with these servers. Each is a host:port, and the default port is 2181. The Locker
-// connects when the first lock is acquired.
+// connects when the first lock is acquired. If a name has several IP addresses, it tries all of them.
+//
+// A chroot, as in "zk1:2181/app", is not supported. Write Prefix("app/fencelock/") instead, without
+// a leading slash. If all addresses have a chroot and there is no [Dialer], New returns an error.
+// Otherwise it warns the observer, and does the same for a prefix that begins with a slash.
 //
 // New does not take a client of yours, because a *zk.Conn replaces an expired session without telling us, and does not say
 // which timeout the server has granted.
 func New(servers []string, opts ...fencelock.Option) (*Locker, error) {
-	set, err := lease.Settings("zk", opts, dialerKey, authKey, aclKey)
+	set, err := lease.Options("zk.New", option.ForLocker, opts, dialerKey, authKey, aclKey)
 	if err != nil {
 		return nil, err
 	}
@@ -100,16 +109,27 @@ func New(servers []string, opts ...fencelock.Option) (*Locker, error) {
 	if err == nil {
 		d.acl, err = aclOf(set)
 	}
+	var addressWarning error
+	if err == nil {
+		addressWarning, err = checkAddresses(servers, set.Prefix, set.Own(dialerKey) != nil)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("fencelock: zk.New: %w", err)
 	}
 	set.Fix(option.TTL)
 	l := &Locker{lease.New(d, set), d}
+	d.warn = func(warning error) {
+		if warning != nil {
+			l.engine.Warn(context.Background(), "", warning)
+		}
+	}
+	d.warn(addressWarning)
+	d.warn(checkPrefix(set.Prefix))
 	if !set.Given(option.TTL) {
 		var once sync.Once
 		d.config.Adapted = func(granted time.Duration) {
 			once.Do(func() {
-				l.engine.Warn(context.Background(), "", fmt.Errorf("zk: the server does not accept the default TTL of %v, so this Locker uses %v; "+
+				d.warn(fmt.Errorf("zk: the server does not accept the default TTL of %v, so this Locker uses %v; "+
 					"pass the option TTL to choose another one", set.TTL, granted))
 			})
 		}

@@ -6,15 +6,18 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"net"
+	"os"
 	"time"
+
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 const (
-	openPatience = 2 * time.Second // for one server to open a session, which a majority has to record
+	openPatience = 2 * time.Second // at first, for one server to open a session, which a majority has to record
 	openTimeout  = 5 * time.Second // for all servers; there may be an election
 	minPatience  = 250 * time.Millisecond
-	maxPause     = 100 * time.Millisecond
 )
 
 // dialer makes the connections of the client library. It ends the session if it has expired, and if no server opens or
@@ -23,15 +26,25 @@ type dialer struct {
 	session *Session
 	opened  chan struct{} // closed when a server has opened the session
 	stopped chan struct{} // closed when the session has ended and there is no connection
+	order   maphash.Seed  // of the addresses of a name
 
 	isOpen    bool
 	isStopped bool
-	connected bool      // the latest server has opened or resumed the session
-	next      int       // index of the server to try
-	since     time.Time // when the search for a server began
-	tries     int       // since then
-	reached   bool      // a server has accepted a connection since then
-	err       error     // of the last try
+	searching bool     // no server has opened or resumed the session since the search began
+	next      int      // index of the server to try
+	addrs     []string // those of the server before it that have not been tried yet
+	search    search
+}
+
+// search is the search for a server. It tries all of them in each round.
+type search struct {
+	since    time.Time
+	servers  int             // how many it has begun to try
+	patience time.Duration   // for each address in this round
+	growth   backoff.Backoff // of patience
+	pauses   backoff.Backoff // between rounds
+	reached  bool            // a server has accepted a connection
+	err      error           // of the last try
 }
 
 func (d *dialer) Init([]string) error { return nil }
@@ -48,58 +61,85 @@ func (d *dialer) Next() (server string, wait bool) {
 		}
 		return "", true
 	}
-	if d.connected || d.tries == 0 {
-		d.connected, d.since, d.tries, d.reached = false, time.Now(), 0, false
-	}
-	servers := d.session.config.Servers
-	server = servers[d.next%len(servers)]
-	d.next++
-	return server, false
+	return "dial chooses it", false
 }
 
-func (d *dialer) dial(network, addr string, _ time.Duration) (net.Conn, error) {
+func (d *dialer) dial(network, _ string, _ time.Duration) (net.Conn, error) {
 	s := d.session
-	patience := openPatience
-	rounds := d.tries / len(s.config.Servers)
-	if d.isOpen { // there may be locks to save, so do not wait for long, at first
-		patience = min(max(s.Timeout()/16, minPatience)<<min(rounds, 5), patience)
+	if !d.searching {
+		d.beginSearch()
 	}
-	if rounds > 0 && d.tries%len(s.config.Servers) == 0 {
-		if err := d.giveUp(); err != nil {
-			s.end(err)
+	if len(d.addrs) == 0 {
+		if err := d.nextServer(); err != nil {
 			return nil, err
 		}
-		select {
-		case <-time.After(min(5*time.Millisecond<<min(rounds, 5), maxPause)):
-		case <-s.life.Done():
-		}
 	}
-	d.tries++
 	if err := s.Err(); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(s.life, patience)
+	addr := d.addrs[0]
+	d.addrs = d.addrs[1:]
+	ctx, cancel := context.WithTimeout(s.life, d.search.patience)
 	defer cancel()
 	c, err := s.config.Dial(ctx, network, addr)
 	if err != nil {
-		d.err = fmt.Errorf("%s: %w", addr, err)
+		d.search.err = fmt.Errorf("%s: %w", addr, err)
 		return nil, err
 	}
-	d.reached = true
+	d.search.reached = true
 	s.mu.Lock()
 	s.conn = c
 	s.mu.Unlock()
-	return &conn{Conn: c, reader: bufio.NewReader(c), dialer: d, addr: addr, patience: patience}, nil
+	return &conn{Conn: c, reader: bufio.NewReader(c), dialer: d, addr: addr, patience: d.search.patience}, nil
+}
+
+func (d *dialer) beginSearch() {
+	s := d.session
+	growth := backoff.Backoff{Min: openPatience, Max: max(openPatience, s.replyTimeout())}
+	if d.isOpen { // there may be locks to save, so do not wait for long, at first
+		growth.Min = min(max(s.Timeout()/16, minPatience), openPatience)
+	}
+	patience := growth.Next()
+	d.searching = true
+	d.search = search{
+		since: time.Now(), patience: patience, growth: growth,
+		pauses: backoff.Backoff{Min: 10 * time.Millisecond, Max: 100 * time.Millisecond},
+	}
+}
+
+// nextServer puts the addresses of the next server into d.addrs.
+func (d *dialer) nextServer() error {
+	s, servers := d.session, d.session.config.Servers
+	if d.search.servers > 0 && d.search.servers%len(servers) == 0 {
+		if err := d.giveUp(); err != nil {
+			s.end(err)
+			return err
+		}
+		d.search.patience = d.search.growth.Next()
+		_ = d.search.pauses.Sleep(s.life)
+	}
+	server := servers[d.next%len(servers)]
+	d.next++
+	d.search.servers++
+	ctx, cancel := context.WithTimeout(s.life, d.search.patience)
+	defer cancel()
+	var err error
+	if d.addrs, err = d.resolve(ctx, server); err != nil {
+		d.search.err = fmt.Errorf("%s: %w", server, err)
+	}
+	return err
 }
 
 // giveUp returns an error if it is of no use to try all servers once more.
 func (d *dialer) giveUp() error {
-	waited := time.Since(d.since)
+	waited := time.Since(d.search.since)
+	// A slow server may only answer in a later round, with more patience.
+	mayBeSlow := errors.Is(d.search.err, os.ErrDeadlineExceeded) && d.search.patience < d.session.Timeout()/8
 	switch timeout := d.session.Timeout(); {
-	case !d.isOpen && (!d.reached || waited > openTimeout):
-		return fmt.Errorf("zk: no server opened a session; the last error was: %w", d.err)
+	case !d.isOpen && (!d.search.reached || waited > openTimeout && !mayBeSlow):
+		return fmt.Errorf("zk: no server opened a session; the last error was: %w", d.search.err)
 	case d.isOpen && waited > timeout:
-		return fmt.Errorf("%w: no server answered within its timeout of %v; the last error was: %w", ErrEnded, timeout, d.err)
+		return fmt.Errorf("%w: no server answered within its timeout of %v; the last error was: %w", ErrEnded, timeout, d.search.err)
 	}
 	return nil
 }
@@ -113,17 +153,18 @@ type conn struct {
 	addr     string
 	patience time.Duration
 	replied  bool
+	replies  replies
 }
 
 func (c *conn) Read(p []byte) (int, error) {
 	if !c.replied {
 		if err := c.readFirstReply(); err != nil {
-			c.dialer.err = fmt.Errorf("%s: %w", c.addr, err)
+			c.dialer.search.err = fmt.Errorf("%s: %w", c.addr, err)
 			return 0, err
 		}
 		c.replied = true
 	}
-	return c.reader.Read(p)
+	return c.replies.read(c.reader, p)
 }
 
 // Write closes the connection if it fails, but does not return the error. The library then notices that it cannot read any
@@ -132,6 +173,7 @@ func (c *conn) Read(p []byte) (int, error) {
 func (c *conn) Write(p []byte) (int, error) {
 	if c.replied { // the request for the session has another format
 		c.dialer.session.addWatchFlag(p) // the library writes each request in one piece
+		c.replies.expect(p)
 	}
 	if _, err := c.Conn.Write(p); err != nil {
 		_ = c.Close()
@@ -160,7 +202,7 @@ func (c *conn) readFirstReply() error {
 	s.mu.Lock()
 	s.timeout = time.Duration(timeout) * time.Millisecond
 	s.mu.Unlock()
-	d.connected = true
+	d.searching = false
 	if !d.isOpen {
 		d.isOpen = true
 		close(d.opened)

@@ -15,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"net"
 	"sync"
 	"time"
@@ -36,6 +37,10 @@ type Config struct {
 	Timeout time.Duration // the timeout that we ask for
 	Dial    func(ctx context.Context, network, addr string) (net.Conn, error)
 	Auth    []Credential
+
+	// Lookup returns the IP addresses of a host, and Dial gets each of them in turn. If it is nil,
+	// Dial gets the name.
+	Lookup func(ctx context.Context, host string) ([]string, error)
 
 	// Adapted is called if the server grants another timeout than the one that we ask for. If it is nil, that is an error.
 	Adapted func(granted time.Duration)
@@ -80,7 +85,7 @@ func Open(config Config) *Session {
 		watches: make(map[string]chan struct{}),
 	}
 	s.life, s.end = context.WithCancelCause(context.Background())
-	s.dialer = &dialer{session: s, opened: make(chan struct{}), stopped: make(chan struct{})}
+	s.dialer = &dialer{session: s, order: maphash.MakeSeed(), opened: make(chan struct{}), stopped: make(chan struct{})}
 	s.client, s.events, _ = gozk.Connect([]string{"the dialer knows them"}, config.Timeout, // it fails only if dialer.Init does
 		gozk.WithHostProvider(s.dialer),
 		gozk.WithDialer(s.dialer.dial),
