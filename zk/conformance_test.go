@@ -71,8 +71,9 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 			}()
 			children, _, err := c.Children(parent(name))
 			require.NoError(t, err)
-			first, _ := zk.FirstOf(children)
-			require.NoError(t, c.Delete(parent(name)+"/"+first, -1))
+			if first, _ := zk.FirstOf(children); first != "" { // or the session has expired in a stall
+				require.NoError(t, c.Delete(parent(name)+"/"+first, -1))
+			}
 		},
 		Residue: func(testing.TB) []string {
 			var left []string

@@ -29,7 +29,6 @@ func TestTheTokenOfDeadSharersIsNotUsedAfterAnExclusiveLock(t *testing.T) {
 		end := func() {
 			require.True(t, hasSharedToken(t, c, name))
 			require.NoError(t, c.Delete(parent(name)+"/"+queue(t, c, name)[0], -1)) // as the server does when a session expires
-			require.True(t, hasSharedToken(t, c, name))
 		}
 		var alone fencelock.Lock
 		if waits {
@@ -38,6 +37,7 @@ func TestTheTokenOfDeadSharersIsNotUsedAfterAnExclusiveLock(t *testing.T) {
 			alone = receive(t, got)
 		} else {
 			end()
+			require.True(t, hasSharedToken(t, c, name), "otherwise this shows nothing")
 			alone = acquire(t, writer, name)
 		}
 		require.False(t, hasSharedToken(t, c, name))

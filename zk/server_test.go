@@ -27,6 +27,9 @@ func inTurns(t *testing.T, args ...string) func(name string, test func(*testing.
 	}
 }
 
+// noHeartbeats keeps heartbeats and pings out of the counts, even on a busy machine.
+var noHeartbeats = fencelock.TTL(2 * time.Minute)
+
 func TestWhatTheServerCounts(t *testing.T) {
 	t.Parallel()
 	run := inTurns(t, testserver.NoReaping)
@@ -48,7 +51,7 @@ func TestAServerWithOtherSettings(t *testing.T) {
 
 // An uncontended acquire and release takes two writes and no read.
 func requestsOfAnUncontendedLock(t *testing.T, z *testserver.ZooKeeper) {
-	l := open(t, []string{z.Addr()})
+	l := open(t, one(z), noHeartbeats)
 	release(t, acquire(t, l, "n"))
 	reads, changes := metric(z, "zk_cnt_readlatency"), writes(t, z)
 	const cycles = 10
@@ -60,8 +63,8 @@ func requestsOfAnUncontendedLock(t *testing.T, z *testserver.ZooKeeper) {
 }
 
 func tryAcquireOfATakenLockWritesNothing(t *testing.T, z *testserver.ZooKeeper) {
-	lock := acquire(t, open(t, one(z)), "n")
-	other := open(t, one(z))
+	lock := acquire(t, open(t, one(z), noHeartbeats), "n")
+	other := open(t, one(z), noHeartbeats)
 	_, err := other.TryAcquire(long(t), "n")
 	require.ErrorIs(t, err, fencelock.ErrHeld)
 	before := writes(t, z)

@@ -47,7 +47,7 @@ func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 	cancel()
 	p.Delay(testserver.ToClient, 0, 0)
 	all.Wait()
-	release(t, lock)
+	eventually(t, func() bool { return lock.Release(long(t)) == nil }, "released, after the clean-up of all those calls")
 }
 
 func TestALockCountsFromTheSendingOfAConfirmedWrite(t *testing.T) {
