@@ -1,6 +1,7 @@
 package zk_test
 
 import (
+	"errors"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -72,7 +73,9 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 			children, _, err := c.Children(parent(name))
 			require.NoError(t, err)
 			if first, _ := zk.FirstOf(children); first != "" { // or the session has expired in a stall
-				require.NoError(t, c.Delete(parent(name)+"/"+first, -1))
+				if err = c.Delete(parent(name)+"/"+first, -1); !errors.Is(err, gozk.ErrNoNode) {
+					require.NoError(t, err)
+				}
 			}
 		},
 		Residue: func(testing.TB) []string {

@@ -25,6 +25,10 @@ func (l *Locker) retry(ttl time.Duration, f func(context.Context) error) error {
 		var cancel context.CancelFunc
 		all, cancel = context.WithTimeout(all, max(ttl, time.Second))
 		defer cancel()
+	} else {
+		// Such a driver makes calls wait for their turn. After a burst, each would time out just when
+		// its turn comes, and queue again.
+		timeouts.Max = max(timeouts.Max, time.Minute)
 	}
 	for {
 		ctx, cancel := context.WithTimeout(all, timeouts.Next())
