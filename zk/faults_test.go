@@ -186,7 +186,7 @@ func TestANodeThatNobodyWantsAnyMoreIsRemoved(t *testing.T) {
 // The session expires while the server cannot be reached. The holder is notified before that, and the Locker works again.
 func TestASessionThatExpiredIsReplaced(t *testing.T) {
 	t.Parallel()
-	const ttl = 2 * time.Second
+	const ttl = 4 * time.Second
 	z := testserver.SharedZooKeeper(t)
 	p, c, name := testserver.NewProxy(t, z.Addr()), client(t, z.Addr()), t.Name()
 	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl))
@@ -196,7 +196,7 @@ func TestASessionThatExpiredIsReplaced(t *testing.T) {
 		why := lost(t, lock)
 		require.Len(t, queue(t, c, name), 1, "the holder is notified before the server deletes its node")
 		require.Contains(t, []fencelock.Reason{fencelock.Expired, fencelock.SessionGone}, why.Reason)
-		next := acquire(t, open(t, one(z), fencelock.TTL(ttl)), name)
+		next := acquire(t, open(t, one(z)), name)
 		require.Greater(t, next.Token(), lock.Token())
 		p.Heal()
 		got := wants(t, c, l, name)

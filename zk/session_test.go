@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/zk"
 )
@@ -37,7 +36,7 @@ func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 	for i := range goroutines {
 		all.Go(func() {
 			for ctx.Err() == nil {
-				_ = testlock.Once(ctx, l, fmt.Sprint(i))
+				_, _ = l.Status(ctx, fmt.Sprint(i)) // it waits like any call, and leaves nothing to clean up
 			}
 		})
 	}
@@ -47,7 +46,7 @@ func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 	cancel()
 	p.Delay(testserver.ToClient, 0, 0)
 	all.Wait()
-	eventually(t, func() bool { return lock.Release(long(t)) == nil }, "released, after the clean-up of all those calls")
+	release(t, lock)
 }
 
 func TestALockCountsFromTheSendingOfAConfirmedWrite(t *testing.T) {
