@@ -1,7 +1,6 @@
 package redisnode
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 	"sync"
@@ -72,14 +71,6 @@ var numberInSlot = sync.OnceValue(func() []int {
 	}
 	return numbers
 })
-
-// CheckPrefix refuses a prefix with which OwnKey could return a key in another slot.
-func CheckPrefix(prefix string) error {
-	if _, tagged := hashTag(prefix); strings.Contains(prefix, "{") && !tagged {
-		return fmt.Errorf("the prefix %q has an opening brace but no hash tag; write a complete one such as {app}, or none", prefix)
-	}
-	return nil
-}
 
 // hashTag returns what stands between the first opening brace and the first
 // closing one after it, unless that is empty.
