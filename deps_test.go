@@ -34,6 +34,7 @@ var goRedis = client{
 var backends = map[string]client{
 	"mem":      {},
 	"cas":      {},
+	"kube":     {}, // it takes an *http.Client
 	"redis":    goRedis,
 	"redlock":  goRedis,
 	"pg/pgsql": {}, // it uses database/sql, and the caller imports the driver

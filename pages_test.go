@@ -133,6 +133,7 @@ func TestPagesShowCommandsThatWork(t *testing.T) {
 		switch b.language {
 		case "go": // see TestPagesQuoteCodeThatCompiles
 		case "redis": // see TestOneACLRuleCoversAllKeys
+		case "yaml": // the tests of package kube apply it
 		case "text":
 			outputs = append(outputs, b.code)
 		case "sh":

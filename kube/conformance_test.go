@@ -1,0 +1,87 @@
+package kube_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"os/exec"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/testcas"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/kube"
+	"github.com/fencelock/fencelock/locktest"
+)
+
+// Package cas runs the whole suite for the driver, on a simulated clock.
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	s := newSpace(t)
+	var requests atomic.Int64
+	open := func(t testing.TB, addr, namespace string, opts []fencelock.Option) locktest.Locker {
+		server := s.Client(t, testserver.KubeUser).Transport
+		counted := testcas.RoundTripper(func(req *http.Request) (*http.Response, error) {
+			requests.Add(1)
+			return server.RoundTrip(req)
+		})
+		l, err := kube.New(&http.Client{Transport: counted}, "https://"+addr, namespace, opts...)
+		require.NoError(t, err)
+		return l
+	}
+	locktest.Run(t, locktest.Backend{
+		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker { return open(t, s.Addr(), s.name, opts) },
+		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
+			via := testserver.Link{Proxy: testserver.NewProxy(t, s.Addr())}
+			return open(t, via.Addr(), s.name, opts), via
+		},
+		Refused: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+			p := testserver.NewProxy(t, s.Addr())
+			p.Cut()
+			return open(t, p.Addr(), s.name, opts)
+		},
+		Broken: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+			return open(t, s.Addr(), "default", opts)
+		},
+		Delete: func(t testing.TB, name string) {
+			testserver.SharedKube(t).Must("DELETE", s.leases()+"/"+cas.SafeName("fencelock/"+name), "")
+		},
+		Residue: func(t testing.TB) (holders []string) {
+			var list struct {
+				Items []struct {
+					Spec struct{ HolderIdentity string }
+				}
+			}
+			require.NoError(t, json.Unmarshal([]byte(testserver.SharedKube(t).Must("GET", s.leases(), "")), &list))
+			for _, lease := range list.Items {
+				if lease.Spec.HolderIdentity != "" {
+					holders = append(holders, lease.Spec.HolderIdentity)
+				}
+			}
+			return holders
+		},
+		Commands: func(testing.TB) int { return int(requests.Load()) },
+		Worker: func(testing.TB) *exec.Cmd {
+			return locktest.Self(hostEnv+"="+s.URL(), caEnv+"="+s.CAFile(), namespaceEnv+"="+s.name)
+		},
+		TTL:      3 * time.Second,
+		Unfair:   true,
+		Features: locktest.MinHold | locktest.Holder,
+		Scope:    locktest.ScopeCore,
+	})
+}
+
+func TestTorture(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	s := newSpace(t)
+	testcas.Torture(t, time.Second, 200, func(n *testcas.Network, opts ...fencelock.Option) (*cas.Locker, error) {
+		return kube.New(&http.Client{Transport: n.Transport(s.client(nil).Transport)}, s.URL(), s.name, opts...)
+	})
+}

@@ -1,0 +1,36 @@
+// Package kube keeps fenced locks in Kubernetes Leases, and has a fence for Kubernetes objects. It
+// needs only an authenticated *http.Client, such as that of client-go's rest.HTTPClientFor.
+//
+// The Locker is that of package [cas], whose comment says what it promises. In particular, the
+// first use of a name waits for up to two seconds, and one Lease stays for each name. Waiters watch
+// the Lease. The Role needs the verbs get, create, patch and watch on leases.
+//
+// A Lease is named cas.SafeName(prefix + name). With fencelock.Prefix("") and the name of an
+// existing Lease, the Locker competes safely with client-go's leaderelection, so a service can
+// change over in a rolling update. See docs/kubernetes.md.
+package kube
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/cas"
+)
+
+var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+
+// New returns a Locker that keeps its Leases in namespace. host is the URL of the API server, as in
+// rest.Config.Host. The options are those of [cas.New]. New sends nothing, and the Locker neither
+// closes nor changes the client.
+func New(client *http.Client, host, namespace string, opts ...fencelock.Option) (*cas.Locker, error) {
+	if !namespaceName.MatchString(namespace) {
+		return nil, fmt.Errorf("fencelock: kube.New: %q is not the name of a namespace", namespace)
+	}
+	leases, err := newCollection(client, host, "/apis/coordination.k8s.io/v1/namespaces/"+namespace+"/leases")
+	if err != nil {
+		return nil, fmt.Errorf("fencelock: kube.New: %w", err)
+	}
+	return cas.New(store{leases}, opts...)
+}
