@@ -79,7 +79,17 @@
 //   - mysql: MySQL and MariaDB
 //   - etcd
 //   - zk: ZooKeeper
+//   - kube: Kubernetes Leases
+//   - s3: an S3 bucket
+//   - cas: any other store with compare-and-swap
 //   - mem: this process only, for tests
+//
+// The promises differ for kube, s3 and cas. The first use of a name waits for up to two seconds.
+// One small record stays for each name, and Release rewrites it. Contenders measure the TTL, and the
+// clocks of the servers must agree within a second. Tokens can fall if a record is lost while its
+// last token is ahead of the server's clock. Package cas has the details.
+//
+// Package file has a fence for files, and works with every backend.
 //
 // # More than one lock
 //

@@ -1,0 +1,94 @@
+package s3
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	mathrand "math/rand/v2"
+	"time"
+
+	"github.com/fencelock/fencelock/cas"
+)
+
+const (
+	checkPath = "check"
+	wrongETag = `"00000000000000000000000000000000"`
+
+	maxRounds = 50 // of a loop that ends unless others write at the same time
+)
+
+var errIgnored = errors.New("the server ignores the conditions of writes, so it can neither lock nor fence")
+
+// checkOnce returns nil if the server honours conditional writes. It remembers the verdict, but not
+// a failure to reach one.
+func (f *folder) checkOnce(ctx context.Context) error {
+	select {
+	case f.checking <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-f.checking }()
+	if !f.checked {
+		f.verdict = f.check(ctx)
+		f.checked = f.verdict == nil || errors.Is(f.verdict, errIgnored)
+	}
+	return f.verdict
+}
+
+func (f *folder) check(ctx context.Context) error {
+	// The first create may succeed. Either way, the object exists afterwards.
+	accepted, err := f.accepts(ctx, checkPath, "")
+	if err != nil {
+		return err
+	}
+	type probe struct{ what, path, etag string }
+	probes := []probe{
+		{"If-Match with a wrong ETag", checkPath, wrongETag},
+		{"If-Match on a missing object", checkPath + "-" + rand.Text(), wrongETag},
+	}
+	if accepted {
+		probes = append(probes, probe{"If-None-Match on an object that exists", checkPath, ""})
+	}
+	for _, p := range probes {
+		if accepted, err = f.accepts(ctx, p.path, p.etag); err != nil {
+			return err
+		}
+		if accepted {
+			return fmt.Errorf("%s: %w: %w: it has accepted %s", f.url(""), cas.ErrDenied, errIgnored, p.what)
+		}
+	}
+	return nil
+}
+
+// accepts reports whether the server carries out a conditional write. A race says nothing about the
+// condition, so the write is then repeated.
+func (f *folder) accepts(ctx context.Context, path, etag string) (bool, error) {
+	for round := range maxRounds {
+		_, err := f.putIf(ctx, path, []byte("{}"), etag)
+		switch {
+		case isRefusal(err):
+			return false, nil
+		case !isRace(err):
+			return err == nil, f.explain(path, err)
+		}
+		if err = pause(ctx, round); err != nil {
+			return false, err
+		}
+	}
+	return false, f.busy(path)
+}
+
+func (f *folder) busy(path string) error {
+	return fmt.Errorf("%s: others wrote to it during each of %d attempts", f.url(path), maxRounds)
+}
+
+// pause is exponential backoff with jitter, up to half a second. This module does not import
+// internal/backoff, because it must compile with later versions of the root module.
+func pause(ctx context.Context, round int) error {
+	select {
+	case <-time.After(mathrand.N(2 * time.Millisecond << min(round, 8))):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}

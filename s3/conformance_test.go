@@ -1,0 +1,81 @@
+package s3_test
+
+import (
+	"net/http"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/testcas"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/locktest"
+	"github.com/fencelock/fencelock/s3"
+)
+
+// Package cas runs the whole suite for the driver, on a simulated clock.
+func TestConformance(t *testing.T) { withBucket(t, conform) }
+
+func conform(t *testing.T, b bucket) {
+	var requests atomic.Int64
+	open := func(t testing.TB, addr, name string, opts []fencelock.Option) locktest.Locker {
+		server := newTransport(t)
+		l, err := s3.New(newClient(addr, testcas.RoundTripper(func(req *http.Request) (*http.Response, error) {
+			requests.Add(1)
+			return server.RoundTrip(req)
+		})), name, dir, opts...)
+		require.NoError(t, err)
+		return l
+	}
+	locktest.Run(t, locktest.Backend{
+		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker { return open(t, b.addr, b.name, opts) },
+		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
+			via := testserver.Link{Proxy: testserver.NewProxy(t, b.addr)}
+			return open(t, via.Addr(), b.name, opts), via
+		},
+		Refused: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+			p := testserver.NewProxy(t, b.addr)
+			p.Cut()
+			return open(t, p.Addr(), b.name, opts)
+		},
+		Broken: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+			denied := testcas.RoundTripper(func(req *http.Request) (*http.Response, error) {
+				return refuse(req, http.StatusForbidden, "AccessDenied")
+			})
+			l, err := s3.New(newClient(b.addr, denied), b.name, dir, opts...)
+			require.NoError(t, err)
+			return l
+		},
+		Delete: func(_ testing.TB, name string) { b.delete(dir + "locks/" + cas.SafeName("fencelock/"+name)) },
+		Residue: func(testing.TB) (held []string) {
+			for _, key := range b.keys(dir + "locks/") {
+				if strings.Contains(b.read(key), `"owner"`) {
+					held = append(held, key)
+				}
+			}
+			return held
+		},
+		Commands: func(testing.TB) int { return int(requests.Load()) },
+		Worker:   func(testing.TB) *exec.Cmd { return locktest.Self(bucketEnv + "=" + b.addr + "/" + b.name) },
+		TTL:      3 * time.Second,
+		Unfair:   true,
+		Features: locktest.MinHold | locktest.Holder,
+		Scope:    locktest.ScopeCore,
+	})
+}
+
+func TestTorture(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	withBucket(t, func(t *testing.T, b bucket) {
+		testcas.Torture(t, time.Second, 60, func(n *testcas.Network, opts ...fencelock.Option) (*cas.Locker, error) {
+			return s3.New(newClient(b.addr, n.Transport(newTransport(t))), b.name, dir, opts...)
+		})
+	})
+}

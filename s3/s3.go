@@ -1,0 +1,50 @@
+// Package s3 provides a fence for data in an S3 bucket, and fenced locks that need only a bucket.
+// It uses your client of aws-sdk-go-v2, with its credentials, endpoint and retries. It is a module
+// of its own.
+//
+// The Locker is that of package [cas], whose comment says what it promises. In particular, the first
+// use of a name waits for up to two seconds, one object stays for each name, and waiters poll.
+//
+// Some servers accept the conditions of a write and ignore them. So before its first write, each
+// Locker and Fence tests the server with three or four requests, and refuses one that fails. This
+// cannot prove that the conditions are atomic. All processes must use one bucket, never a replica.
+//
+// The package is tested against gofakes3. It has not run against Amazon S3 itself.
+// See docs/s3.md for the IAM actions, the costs, and the objects in the bucket.
+package s3
+
+import (
+	"context"
+	"fmt"
+
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/cas"
+)
+
+// New returns a Locker that keeps its locks in the bucket, below dir. dir is a path such as
+// "fencelock/", or empty for the top of the bucket; a Fence may have the same. The options are those
+// of [cas.New]. New sends nothing, and the Locker does not change the client.
+func New(client *awss3.Client, bucket, dir string, opts ...fencelock.Option) (*cas.Locker, error) {
+	f, err := newFolder(client, bucket, dir)
+	if err != nil {
+		return nil, fmt.Errorf("fencelock: s3.New: %w", err)
+	}
+	return cas.New(store{f}, opts...)
+}
+
+// store keeps each record in an object, with the ETag as its version.
+type store struct{ folder *folder }
+
+const locksDir = "locks/"
+
+// Get implements cas.Store.
+func (s store) Get(ctx context.Context, key string) (cas.Snapshot, error) {
+	return s.folder.get(ctx, locksDir+key)
+}
+
+// Put implements cas.Store.
+func (s store) Put(ctx context.Context, key string, data []byte, version string) (string, error) {
+	return s.folder.put(ctx, locksDir+key, data, version)
+}
