@@ -1,0 +1,216 @@
+package peer
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	_ "github.com/go-sql-driver/mysql" // the driver for database/sql
+	gozk "github.com/go-zookeeper/zk"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	goredis "github.com/redis/go-redis/v9"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/mysql"
+	"github.com/fencelock/fencelock/pg"
+	"github.com/fencelock/fencelock/redis"
+	"github.com/fencelock/fencelock/redlock"
+	"github.com/fencelock/fencelock/zk"
+)
+
+// backend is a Locker with the fence and the token source of its package.
+type backend struct {
+	locker interface {
+		fencelock.Locker
+		fencelock.Breaker
+		Close(ctx context.Context) error
+	}
+	tokens  fencelock.TokenSource
+	fence   func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error
+	migrate func(ctx context.Context) error
+
+	opts    []fencelock.Option
+	closers []func() // of the clients
+}
+
+func (b *backend) close() {
+	for _, f := range slices.Backward(b.closers) {
+		f()
+	}
+}
+
+// open returns a backend that has to be closed, even with an error.
+func open(c Config) (*backend, error) {
+	b := &backend{migrate: func(context.Context) error { return nil }}
+	if c.Prefix != "" {
+		b.opts = append(b.opts, fencelock.Prefix(c.Prefix))
+	}
+	switch c.Kind {
+	case "redis":
+		return b, b.openRedis(goredis.NewClient(&goredis.Options{Addr: c.Addrs[0]}))
+	case "cluster":
+		return b, b.openRedis(goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: c.Addrs}))
+	case "redlock":
+		return b, b.openRedlock(c.Addrs)
+	case "pg.NewLease":
+		return b, b.openPostgres(c.Addrs[0], pg.NewLease)
+	case "pg.NewAdvisory":
+		return b, b.openPostgres(c.Addrs[0], pg.NewAdvisory)
+	case "pg.NewRow":
+		return b, b.openPostgres(c.Addrs[0], pg.NewRow)
+	case "mysql.NewLease":
+		return b, b.openMySQL(c.Addrs[0], mysql.NewLease)
+	case "mysql.NewAdvisory":
+		return b, b.openMySQL(c.Addrs[0], mysql.NewAdvisory)
+	case "mysql.NewRow":
+		return b, b.openMySQL(c.Addrs[0], mysql.NewRow)
+	case "etcd":
+		return b, b.openEtcd(c.Addrs)
+	case "zk":
+		return b, b.openZooKeeper(c.Addrs)
+	}
+	return b, fmt.Errorf("unknown kind of Locker %q", c.Kind)
+}
+
+func (b *backend) openRedis(client goredis.UniversalClient) (err error) {
+	b.closers = append(b.closers, func() { _ = client.Close() })
+	b.locker, err = redis.New(client, b.opts...)
+	return errors.Join(err, b.storeInRedis(client))
+}
+
+// openRedlock keeps the fence and the token source at the first node.
+func (b *backend) openRedlock(addrs []string) (err error) {
+	var nodes []goredis.UniversalClient
+	for _, addr := range addrs {
+		client := goredis.NewClient(&goredis.Options{Addr: addr})
+		nodes, b.closers = append(nodes, client), append(b.closers, func() { _ = client.Close() })
+	}
+	b.locker, err = redlock.New(nodes, b.opts...)
+	return errors.Join(err, b.storeInRedis(nodes[0]))
+}
+
+func (b *backend) storeInRedis(client redis.Client) error {
+	fence, err := redis.NewFence(client, b.opts...)
+	if err != nil {
+		return err
+	}
+	b.fence = func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error {
+		if !writeOnce {
+			return fence.Admit(ctx, name, t)
+		}
+		_, failed := fence.Strict().Do(ctx, name, t, "return 1", nil)
+		return failed
+	}
+	b.tokens, err = redis.NewTokens(client, b.opts...)
+	return err
+}
+
+func (b *backend) openPostgres(url string, newLocker func(*pgxpool.Pool, ...fencelock.Option) (*pg.Locker, error)) error {
+	pool, err := pgxpool.New(context.Background(), url)
+	if err != nil {
+		return err
+	}
+	b.closers = append(b.closers, pool.Close)
+	b.migrate = func(ctx context.Context) error { return pg.Migrate(ctx, pool) }
+	b.fence = func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error {
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			fence, failed := pg.NewFence(tx, b.opts...)
+			if failed != nil {
+				return failed
+			}
+			if writeOnce {
+				fence = fence.Strict()
+			}
+			return fence.Admit(ctx, name, t)
+		})
+	}
+	if b.tokens, err = pg.NewTokens(pool, b.opts...); err != nil {
+		return err
+	}
+	b.locker, err = newLocker(pool, b.opts...)
+	return err
+}
+
+func (b *backend) openMySQL(dsn string, newLocker func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error)) error {
+	db, err := sql.Open("mysql", dsn)
+	if err != nil {
+		return err
+	}
+	b.closers = append(b.closers, func() { _ = db.Close() })
+	b.migrate = func(ctx context.Context) error { return mysql.Migrate(ctx, db) }
+	b.fence = func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error {
+		tx, failed := db.BeginTx(ctx, nil)
+		if failed != nil {
+			return failed
+		}
+		defer func() { _ = tx.Rollback() }()
+		fence, failed := mysql.NewFence(tx, b.opts...)
+		if failed != nil {
+			return failed
+		}
+		if writeOnce {
+			fence = fence.Strict()
+		}
+		if failed = fence.Admit(ctx, name, t); failed != nil {
+			return failed
+		}
+		return tx.Commit()
+	}
+	if b.tokens, err = mysql.NewTokens(db, b.opts...); err != nil {
+		return err
+	}
+	b.locker, err = newLocker(db, b.opts...)
+	return err
+}
+
+func (b *backend) openEtcd(addrs []string) error {
+	client, err := clientv3.New(clientv3.Config{Endpoints: addrs})
+	if err != nil {
+		return err
+	}
+	b.closers = append(b.closers, func() { _ = client.Close() })
+	fence, err := etcd.NewFence(client, b.opts...)
+	if err != nil {
+		return err
+	}
+	b.fence = func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error {
+		if writeOnce {
+			return fence.Strict().Put(ctx, name, t, "data", name)
+		}
+		return fence.Admit(ctx, name, t)
+	}
+	if b.tokens, err = etcd.NewTokens(client, b.opts...); err != nil {
+		return err
+	}
+	b.locker, err = etcd.New(client, b.opts...)
+	return err
+}
+
+func (b *backend) openZooKeeper(addrs []string) error {
+	conn, _, err := gozk.Connect(addrs, 30*time.Second, gozk.WithLogInfo(false))
+	if err != nil {
+		return err
+	}
+	b.closers = append(b.closers, conn.Close)
+	fence, err := zk.NewFence(conn, b.opts...)
+	if err != nil {
+		return err
+	}
+	b.fence = func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error {
+		if writeOnce {
+			return fence.Strict().Set(ctx, name, t, "/", []byte(name))
+		}
+		return fence.Admit(ctx, name, t)
+	}
+	if b.tokens, err = zk.NewTokens(conn, b.opts...); err != nil {
+		return err
+	}
+	b.locker, err = zk.New(addrs, b.opts...)
+	return err
+}

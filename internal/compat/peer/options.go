@@ -1,0 +1,15 @@
+//go:build !format1
+
+package peer
+
+import "github.com/fencelock/fencelock"
+
+func options(r Request) (opts []fencelock.Option) {
+	if r.Shared {
+		opts = append(opts, fencelock.Shared())
+	}
+	if r.MinHold > 0 {
+		opts = append(opts, fencelock.MinHold(r.MinHold))
+	}
+	return opts
+}
