@@ -53,7 +53,7 @@ func TestWithFenceChecksWhatPgxWouldNot(t *testing.T) {
 	nested := func(tx pgx.Tx) error { return pgx.BeginFunc(ctx, tx, func(pgx.Tx) error { return nil }) }
 
 	require.NoError(t, pg.WithFence(ctx, pool, "x", 1, nested))
-	require.ErrorIs(t, pg.WithFence(ctx, pool, "x", 1, func(tx pgx.Tx) error { return tx.Rollback(ctx) }), pgx.ErrTxClosed)
+	require.ErrorContains(t, pg.WithFence(ctx, pool, "x", 1, func(tx pgx.Tx) error { return tx.Commit(ctx) }), "may have committed")
 	require.ErrorContains(t, pg.WithFence(ctx, pool, "x", 1, nested, pg.Isolation("serializable; SELECT 1")), "no isolation level")
 	require.ErrorContains(t, pg.WithFence(ctx, nil, "x", 1, nested), "nil")
 	require.ErrorContains(t, pg.WithFence(ctx, pool, "x", 1, nil), "nil")

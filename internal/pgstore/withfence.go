@@ -45,7 +45,7 @@ SELECT pg_current_xact_id()::text, CASE WHEN $1::bigint = 0 THEN '' ELSE
 // currentTransaction returns the ID of the transaction, or "" if it has written nothing.
 const currentTransaction = `SELECT coalesce(pg_current_xact_id_if_assigned()::text, '')`
 
-var errEndedEarly = errors.New("the function has ended the transaction, so what it wrote after that was not fenced; " +
+var errEndedEarly = errors.New("the function has ended the transaction and may have committed it, and later writes were not fenced; " +
 	"leave COMMIT and ROLLBACK to WithFence")
 
 // Tx is a transaction that WithFence has begun.
@@ -55,6 +55,9 @@ type Tx interface {
 
 	// Rollback does nothing if the transaction has ended.
 	Rollback(ctx context.Context) error
+
+	// IsEnded reports whether Query has returned err because Commit or Rollback had been called.
+	IsEnded(err error) bool
 }
 
 // FencedTx is a call of WithFence whose arguments have been checked.
@@ -121,6 +124,9 @@ func (f FencedTx) Run(ctx context.Context, tx Tx, fn func() error) error {
 	// could not tell it from a lost reply with every client.
 	var current string
 	if err := QueryRow(ctx, tx, currentTransaction, nil, &current); err != nil {
+		if tx.IsEnded(err) && ctx.Err() == nil {
+			err = fmt.Errorf("%w: %w", errEndedEarly, err)
+		}
 		return f.Failed(ctx, "commit", err)
 	}
 	if current != id {

@@ -50,6 +50,7 @@ func (t transaction) Query(ctx context.Context, text string, args []any, row fun
 
 func (t transaction) Commit(context.Context) error   { return t.tx.Commit() }
 func (t transaction) Rollback(context.Context) error { return t.tx.Rollback() }
+func (t transaction) IsEnded(err error) bool         { return errors.Is(err, sql.ErrTxDone) }
 
 // await returns the result of f, or the error of ctx as soon as that ends. Not every driver obeys its
 // ctx while the network hangs, and a renewal must be able to go on with another connection. If await
@@ -100,7 +101,8 @@ func (p pool) IsClosed(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "sql: database is closed")
 }
 
-func (p pool) SetsSearchPath() bool { return false }
+// SetsSearchPath assumes so, because database/sql does not show the hooks of a driver.
+func (p pool) SetsSearchPath() bool { return true }
 
 // conn implements pgstore.Conn.
 type conn struct {

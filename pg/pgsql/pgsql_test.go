@@ -5,10 +5,12 @@ import (
 	"database/sql"
 	"testing"
 
-	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testpg"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/locktest"
@@ -45,4 +47,34 @@ func TestWrongArgumentsAreRefused(t *testing.T) {
 	require.ErrorContains(t, pgsql.WithFence(ctx, db, "x", 1, nothing, pgsql.Isolation(sql.LevelLinearizable)), "isolation")
 	db.SetMaxOpenConns(1)
 	require.ErrorContains(t, errorOf(pgsql.NewLease(db)), "SetMaxOpenConns")
+}
+
+type tenantKey struct{}
+
+func TestEachTenantHasItsOwnLocksWhicheverALockerSawFirst(t *testing.T) {
+	t.Parallel()
+	config, err := pgx.ParseConfig(testserver.SharedPostgres(t).NewDatabase(t).URL())
+	require.NoError(t, err)
+	setTenant := func(ctx context.Context, c *pgx.Conn) error {
+		tenant, _ := ctx.Value(tenantKey{}).(string)
+		_, failure := c.Exec(ctx, "SELECT set_config('search_path', $1, false)", tenant)
+		return failure
+	}
+	db := stdlib.OpenDB(*config, stdlib.OptionAfterConnect(setTenant), stdlib.OptionResetSession(setTenant))
+	t.Cleanup(func() { _ = db.Close() })
+	as := func(tenant string) context.Context { return context.WithValue(t.Context(), tenantKey{}, tenant) }
+	var lockers []*pgsql.Locker
+	for _, tenant := range []string{"a", "b"} {
+		_, err = db.ExecContext(t.Context(), "CREATE SCHEMA "+tenant)
+		require.NoError(t, err)
+		require.NoError(t, pgsql.Migrate(as(tenant), db))
+		l, failure := pgsql.NewLease(db)
+		lockers = append(lockers, testlock.Open(t, l, failure))
+		_, err = l.TryAcquire(as(tenant), "x")
+		require.NoError(t, err)
+	}
+	_, err = lockers[1].TryAcquire(as("a"), "x")
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+
+	require.ErrorContains(t, pgsql.WithFence(as("a"), db, "x", 1, (*sql.Tx).Commit), "may have committed")
 }

@@ -12,8 +12,10 @@ import (
 )
 
 // Schema is the schema of the tables. It must exist. The default is the first schema on the
-// search_path that has them, and a Locker keeps the one that it finds first. So give this option if
-// the connections of your pool differ in their search_path, for example by tenant.
+// search_path that has them. A hook of the driver may set that from the ctx, for example by tenant. So
+// each acquisition asks for the schema, and keeps it until the release. This option saves that
+// statement. You must give it for a lock that all tenants share, and if other code leaves a search_path
+// on the connections of the pool. Otherwise one name can have a holder in each schema.
 //
 // Schemas do not separate [TxLock]s, because advisory locks belong to the whole database.
 // fencelock.Prefix does.

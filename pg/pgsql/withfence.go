@@ -24,7 +24,8 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 //
 // If a later holder has been admitted, fn is not called and the error matches fencelock.ErrStale. An
 // error of fn is returned as it is. Nothing has been committed after an error, unless it matches
-// [ErrCommitUnknown]. WithFence never calls fn twice, not even after SQLSTATE 40001.
+// [ErrCommitUnknown] or fn has committed tx itself. WithFence never calls fn twice, not even after
+// SQLSTATE 40001.
 //
 // fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
 // error. Savepoints are fine.
