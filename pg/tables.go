@@ -10,7 +10,8 @@ import (
 // The default is the first schema on the search_path that has them. If the pool sets the search_path
 // in PrepareConn, each acquisition uses the schema that its ctx leads to, and keeps it until the
 // release. That costs one more statement. So each tenant has its own leases and fences, and a lock for
-// all tenants needs Schema.
+// all tenants needs Schema. So does a pool whose connections get different search paths in any other
+// way: without Schema, two processes could use different tables and both hold one name.
 //
 // Schemas do not separate session locks or [TxLock]: advisory locks belong to the whole database.
 // Use fencelock.Prefix to keep such users, for example staging and production, from blocking each
