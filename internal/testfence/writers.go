@@ -44,7 +44,7 @@ func RegisterWriter(open func(address string) (Data, error)) {
 		if err != nil {
 			return err
 		}
-		defer log.Close()
+		defer func() { _ = log.Close() }()
 		id, err := strconv.ParseInt(args[2], 10, 64)
 		if err != nil {
 			return err
