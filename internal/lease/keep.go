@@ -20,15 +20,6 @@ func (l *Locker) sendRelease(ctx context.Context, k *lock) error {
 	return l.driver.Release(ctx, s.request, s.grant)
 }
 
-// CancelMinHold makes Release free the lock at once. It is called if no work has run under the lock: by WithLocks if it did
-// not get all its locks, by package semaphore if it got two slots and returns one, and by the command if its program did not
-// start.
-func (k *lock) CancelMinHold() {
-	k.locker.mu.Lock()
-	defer k.locker.mu.Unlock()
-	k.keepUntil = time.Time{}
-}
-
 // keepLeaseLocked passes the lease of a lock that has been released to the engine itself. The engine renews it like any other,
 // and releases it when the time set by MinHold is over. Close waits for that.
 func (l *Locker) keepLeaseLocked(released *lock) {

@@ -58,16 +58,6 @@ func Options(function string, use option.Use, opts []fencelock.Option, own ...op
 	return s, nil
 }
 
-// Settings is Options for backend.New.
-func Settings(backend string, opts []fencelock.Option, own ...option.Key) (option.Set, error) {
-	return Options(backend+".New", option.ForLocker, opts, own...)
-}
-
-// PrefixOf is Options for fences and token sources.
-func PrefixOf(function string, opts []fencelock.Option, own ...option.Key) (option.Set, error) {
-	return Options(function, option.ForNames, opts, own...)
-}
-
 // checkOwn refuses the options of backends that are not in own.
 func checkOwn(s option.Set, function string, own []option.Key) error {
 	for key := range s.Keys() {
