@@ -93,7 +93,8 @@ FUZZTIME := 10s
 .PHONY: fuzz
 fuzz:
 	set -e; for p in redis redlock internal/redisnode mysql etcd zk; do \
-	  for f in $$(go test -list '^Fuzz' ./$$p | grep ^Fuzz); do \
+	  listed=$$(go test -list '^Fuzz' ./$$p); \
+	  for f in $$(echo "$$listed" | grep ^Fuzz); do \
 	    go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZTIME) ./$$p; \
 	  done; \
 	done

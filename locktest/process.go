@@ -23,7 +23,9 @@ func lockOfDeadHolderExpires(t *tester) {
 		token, die = t.acquire(l, name).Token(), link.BlackHole
 	}
 	if _, err := other.TryAcquire(t.withTimeout(longWait), name); !errors.Is(err, fencelock.ErrHeld) {
-		t.repeatIfStalled()
+		if err == nil { // the lock may have expired
+			t.repeatIfStalled()
+		}
 		t.Fatalf("TryAcquire while another process holds the lock: %v, want ErrHeld", err)
 	}
 	result := make(chan acquireResult, 1)
