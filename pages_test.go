@@ -134,6 +134,7 @@ func TestPagesShowCommandsThatWork(t *testing.T) {
 		case "go": // see TestPagesQuoteCodeThatCompiles
 		case "redis": // see TestOneACLRuleCoversAllKeys
 		case "yaml": // the tests of package kube apply it
+		case "console": // see TestTheCommandsOfThePages in cmd/fencelock
 		case "text":
 			outputs = append(outputs, b.code)
 		case "sh":

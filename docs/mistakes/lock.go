@@ -51,7 +51,7 @@ func order(ctx context.Context, locker fencelock.Locker, sell func(context.Conte
 	case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrStale): // nothing was sold
 		return "please try again"
 	}
-	return "we will tell you by mail" // if the reply to COMMIT was lost, the mug may be sold
+	return "we will tell you by mail" // after pg.ErrCommitUnknown, the mug may be sold
 }
 
 // connect opens the database for a service whose locks are in the same database as its data.
@@ -60,9 +60,6 @@ func connect(ctx context.Context, url string) (work, locks *pgxpool.Pool, err er
 	if err != nil {
 		return nil, nil, err
 	}
-	// If a process freezes between Admit and COMMIT, the database ends its transaction after ten seconds. Without
-	// this, the frozen process would keep the row of the fence locked, and no later holder could write.
-	config.ConnConfig.RuntimeParams["idle_in_transaction_session_timeout"] = "10s"
 	config.ConnConfig.ConnectTimeout = 5 * time.Second
 	if work, err = pgxpool.NewWithConfig(ctx, config); err != nil {
 		return nil, nil, err

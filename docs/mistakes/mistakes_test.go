@@ -124,11 +124,7 @@ func TestMisspelledFenceAdmitsEverything(t *testing.T) {
 	ctx := t.Context()
 	_, db := openShop(t)
 	admit := func(name string, token fencelock.Token) error {
-		return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-			fence, err := pg.NewFence(tx)
-			require.NoError(t, err)
-			return fence.Admit(ctx, name, token)
-		})
+		return pg.WithFence(ctx, db, name, token, func(pgx.Tx) error { return nil })
 	}
 	require.NoError(t, admit("mugs", 34))
 	require.ErrorIs(t, admit("mugs", 33), fencelock.ErrStale)
@@ -149,7 +145,7 @@ func TestFinishedWorkIsNotRepeated(t *testing.T) {
 		return fencelock.ErrStale
 	}))
 	require.Equal(t, "we will tell you by mail", order(t.Context(), locker, func(context.Context, fencelock.Token) error {
-		return errors.New("the connection was lost during COMMIT")
+		return pg.ErrCommitUnknown
 	}))
 }
 
@@ -192,28 +188,4 @@ func TestWorkThatUsesUpThePoolLosesItsLock(t *testing.T) {
 			require.Equal(t, lost, errors.Is(lock.Release(ctx), fencelock.ErrLost))
 		})
 	}
-}
-
-func TestFrozenHolderBlocksTheFenceForTenSecondsAtMost(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes ten seconds")
-	}
-	ctx := t.Context()
-	_, db := openShop(t)
-	frozen, err := db.Begin(ctx)
-	require.NoError(t, err)
-	defer frozen.Rollback(context.Background())
-	fence, err := pg.NewFence(frozen)
-	require.NoError(t, err)
-	require.NoError(t, fence.Admit(ctx, "mugs", 33))
-
-	began := time.Now()
-	require.Eventually(t, func() bool { // Admit may give up and name the cause, so try again
-		return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-			fence, err := pg.NewFence(tx)
-			require.NoError(t, err)
-			return fence.Admit(ctx, "mugs", 34)
-		}) == nil
-	}, time.Minute, 10*time.Millisecond)
-	require.Greater(t, time.Since(began), 5*time.Second)
 }

@@ -32,14 +32,7 @@ func takeMug(ctx context.Context, tx pgx.Tx) error {
 // refuses the commit if this process was paused and another one has taken over.
 func sell(ctx context.Context, locker fencelock.Locker, db *pgxpool.Pool) error {
 	return fencelock.WithLock(ctx, locker, "mugs", func(ctx context.Context, token fencelock.Token) error {
-		return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-			fence, err := pg.NewFence(tx)
-			if err != nil {
-				return err
-			}
-			if err := fence.Admit(ctx, "mugs", token); err != nil {
-				return err
-			}
+		return pg.WithFence(ctx, db, "mugs", token, func(tx pgx.Tx) error {
 			return takeMug(ctx, tx)
 		})
 	})

@@ -10,21 +10,11 @@ import (
 )
 
 func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id string) error {
-	return fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) (err error) {
-		tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-		if err != nil {
+	return fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) error {
+		return mysql.WithFence(ctx, db, id, token, func(tx *sql.Tx) error {
+			_, err := tx.ExecContext(ctx, `UPDATE invoices SET paid = total WHERE id = ?`, id)
 			return err
-		}
-		defer func() { err = errors.Join(err, end(tx, err)) }()
-		fence, err := mysql.NewFence(tx)
-		if err != nil {
-			return err
-		}
-		if err := fence.Admit(ctx, id, token); err != nil { // the first statement of the transaction
-			return err
-		}
-		_, err = tx.ExecContext(ctx, `UPDATE invoices SET paid = total WHERE id = ?`, id)
-		return err
+		})
 	})
 }
 

@@ -32,22 +32,23 @@ func read(t *testing.T, path string) string {
 }
 
 func TestThePageShowsCodeThatCompiles(t *testing.T) {
-	code := read(t, "postgres.go") + read(t, "mysql.go")
+	code := read(t, "postgres.go") + read(t, "mysql.go") + read(t, "libraries.go")
 	shown := blocks(t, "go")
 	for _, block := range shown {
 		require.Contains(t, code, block, "copy the function of examples/sql to docs/sql.md")
 	}
-	for _, name := range []string{"payInvoice", "renameInvoice", "addToInvoice", "payInvoiceMySQL"} {
+	for _, name := range []string{"payInvoice", "renameInvoice", "addToInvoice", "withGORM", "withSqlx"} {
 		require.Contains(t, strings.Join(shown, "\n"), "func "+name+"(")
 	}
 }
 
-// All functions that the page names exist, and so do the files it links to.
+// All functions that the page names exist. TestPagesHaveNoDeadLinks checks its links.
 func TestThePageNamesWhatExists(t *testing.T) {
 	text := read(t, page)
 	for backend, names := range map[string]*regexp.Regexp{
-		"pg":    regexp.MustCompile("`pg\\.([A-Z]\\w*)"),
-		"mysql": regexp.MustCompile("`mysql\\.([A-Z]\\w*)"),
+		"pg":       regexp.MustCompile("`pg\\.([A-Z]\\w*)"),
+		"pg/pgsql": regexp.MustCompile("`pgsql\\.([A-Z]\\w*)"),
+		"mysql":    regexp.MustCompile("`mysql\\.([A-Z]\\w*)"),
 	} {
 		files, err := filepath.Glob("../../" + backend + "/*.go")
 		require.NoError(t, err)
@@ -62,8 +63,5 @@ func TestThePageNamesWhatExists(t *testing.T) {
 		for _, m := range found {
 			require.Regexp(t, `(?m)^(func|type|var) `+m[1]+`\b`, code.String(), "%s.%s", backend, m[1])
 		}
-	}
-	for _, m := range regexp.MustCompile(`\]\((\.\./[^)#]+)`).FindAllStringSubmatch(text, -1) {
-		require.FileExists(t, filepath.Join(filepath.Dir(page), m[1]))
 	}
 }

@@ -19,25 +19,25 @@ func openPool(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	}
 	config.MaxConns = 20 // at least one or two more than your work uses at the same time
 	config.ConnConfig.ConnectTimeout = 5 * time.Second
-	// If a process hangs within a transaction, the server ends that transaction after ten seconds. Otherwise the next
-	// holder would have to wait for it.
-	config.ConnConfig.RuntimeParams["idle_in_transaction_session_timeout"] = "10s"
 	return pgxpool.NewWithConfig(ctx, config)
 }
 
 func payInvoice(ctx context.Context, pool *pgxpool.Pool, locker *pg.Locker, id string) error {
 	return fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) error {
-		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			fence, err := pg.NewFence(tx)
-			if err != nil {
-				return err
-			}
-			if err := fence.Admit(ctx, id, token); err != nil {
-				return err // errors.Is(err, fencelock.ErrStale): a later holder was here
-			}
-			_, err = tx.Exec(ctx, `UPDATE invoices SET paid = total WHERE id = $1`, id)
+		return pg.WithFence(ctx, pool, id, token, func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, `UPDATE invoices SET paid = total WHERE id = $1`, id)
 			return err
 		})
+	})
+}
+
+func deleteInvoice(ctx context.Context, pool *pgxpool.Pool, id string, token fencelock.Token) error {
+	return pg.WithFence(ctx, pool, id, token, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, `DELETE FROM invoices WHERE id = $1`, id); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, `DELETE FROM fencelock_fences WHERE key = sha256($1)`, []byte("fencelock/"+id))
+		return err
 	})
 }
 

@@ -3,6 +3,7 @@ package sql
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"testing"
 	"time"
 
@@ -40,11 +41,7 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, payInvoice(ctx, pool, locker, "a"))
 	require.Equal(t, []string{"5"}, db.Strings("SELECT paid FROM invoices WHERE id = 'a'"))
 
-	require.NoError(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		fence, err := pg.NewFence(tx)
-		require.NoError(t, err)
-		return fence.Admit(ctx, "b", later())
-	}))
+	require.NoError(t, pg.WithFence(ctx, pool, "b", later(), func(pgx.Tx) error { return nil }))
 	require.ErrorIs(t, payInvoice(ctx, pool, locker, "b"), fencelock.ErrStale)
 
 	require.NoError(t, renameInvoice(ctx, pool, "a", "first", 10))
@@ -68,6 +65,23 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, tx.Commit(ctx))
 	require.NoError(t, <-added)
 	require.Equal(t, []string{"101|t"}, db.Strings("SELECT total, version > 0 FROM invoices WHERE id = 'b'"), "it has read what was written before")
+
+	require.NoError(t, deleteInvoice(ctx, pool, "b", later()))
+	require.Equal(t, []string{"fencelock/a"}, db.Strings("SELECT name FROM fencelock_fences"))
+	require.NoError(t, payInvoice(ctx, pool, locker, "b"), "a forgotten fence admits the token that it had refused")
+
+	const fences = 2000
+	require.NoError(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		fence, failure := pg.NewFence(tx)
+		for i := 0; failure == nil && i < fences; i++ {
+			failure = fence.Admit(ctx, fmt.Sprintf("orders/%08d", i), later())
+		}
+		return failure
+	}))
+	var size int
+	require.NoError(t, pool.QueryRow(ctx, "SELECT pg_total_relation_size('fencelock_fences')").Scan(&size))
+	t.Logf("a fence takes %d bytes", size/fences)
+	require.InDelta(t, 330, size/fences, 60, "the size in docs/fencing.md")
 }
 
 func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
@@ -108,6 +122,9 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, tx.Commit())
 	require.NoError(t, <-added)
 	require.Equal(t, []string{"101|1"}, server.Strings("SELECT total, version > 0 FROM invoices WHERE id = 'b'"), "it has read what was written before")
+
+	server.Exec("DELETE FROM fencelock_fences WHERE lock_key = UNHEX(SHA2('fencelock/b', 256))") // as in docs/fencing.md
+	require.Equal(t, []string{"fencelock/a"}, server.Strings("SELECT name FROM fencelock_fences"))
 }
 
 // later is a token above those of the next hour.

@@ -1,0 +1,127 @@
+// Command orders is an HTTP service with one lock for each order, on GORM and PostgreSQL. Locks, fences
+// and data share one pool. Run as many copies as you like:
+//
+//	ADDR=localhost:8080 DATABASE_URL=postgres://… PRICE_URL=http://… go -C examples run ./orders
+//	curl -X POST localhost:8080/orders/42/items
+//
+// PRICE_URL is another service. It gets the total so far, and answers with the price of the next item.
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"time"
+
+	"gorm.io/driver/postgres"
+	"gorm.io/gorm"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/pg/pgsql"
+)
+
+// Order is a row of the table orders.
+type Order struct {
+	ID    string
+	Total int64
+}
+
+type service struct {
+	db     *gorm.DB
+	pool   *sql.DB // that of db
+	locker *pgsql.Locker
+}
+
+func main() { log.Fatal(serve(context.Background())) }
+
+func serve(ctx context.Context) (err error) {
+	var s service
+	if s.db, err = gorm.Open(postgres.Open(os.Getenv("DATABASE_URL"))); err != nil {
+		return err
+	}
+	if s.pool, err = s.db.DB(); err != nil {
+		return err
+	}
+	if err = pgsql.Migrate(ctx, s.pool); err != nil {
+		return err
+	}
+	if s.locker, err = pgsql.NewLease(s.pool, fencelock.TTL(time.Minute), fencelock.Wait(30*time.Second)); err != nil {
+		return err
+	}
+	migrate := func(context.Context, fencelock.Token) error { return s.db.AutoMigrate(&Order{}) }
+	if err = fencelock.WithLock(ctx, s.locker, "migrate", migrate); err != nil {
+		return err
+	}
+	listener, err := net.Listen("tcp", os.Getenv("ADDR"))
+	if err != nil {
+		return err
+	}
+	fmt.Println("listening on", listener.Addr())
+	http.HandleFunc("POST /orders/{id}/items", s.handle)
+	return http.Serve(listener, nil)
+}
+
+func (s service) handle(w http.ResponseWriter, r *http.Request) {
+	order, err := s.addItem(r.Context(), r.PathValue("id"))
+	lost, _ := errors.AsType[*fencelock.LostError](err)
+	switch {
+	case err == nil, lost != nil && lost.Finished:
+		fmt.Fprintln(w, order.Total)
+	case errors.Is(err, pgsql.ErrCommitUnknown): // the client must look before it tries again
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+	case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrStale), lost != nil:
+		http.Error(w, err.Error(), http.StatusConflict)
+	default:
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+	}
+}
+
+// addItem keeps no transaction open while it waits for the price. If the process is paused meanwhile
+// and another one takes over, the fence refuses the write.
+func (s service) addItem(ctx context.Context, id string) (order Order, err error) {
+	name := "orders/" + id
+	err = fencelock.WithLock(ctx, s.locker, name, func(ctx context.Context, token fencelock.Token) error {
+		read := func(tx *gorm.DB) error { return tx.FirstOrCreate(&order, Order{ID: id}).Error }
+		if failure := s.fenced(ctx, name, token, read); failure != nil {
+			return failure
+		}
+		price, failure := askPrice(ctx, order.Total)
+		if failure != nil {
+			return failure
+		}
+		order.Total += price
+		return s.fenced(ctx, name, token, func(tx *gorm.DB) error { return tx.Save(&order).Error })
+	})
+	return order, err
+}
+
+// fenced runs fn in a fenced transaction.
+func (s service) fenced(ctx context.Context, name string, token fencelock.Token, fn func(*gorm.DB) error) error {
+	return pgsql.WithFence(ctx, s.pool, name, token, func(tx *sql.Tx) error {
+		session := s.db.Session(&gorm.Session{Context: ctx, NewDB: true})
+		session.Statement.ConnPool = tx // as gorm.DB.Begin does
+		return fn(session)
+	})
+}
+
+func askPrice(ctx context.Context, total int64) (price int64, err error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint(os.Getenv("PRICE_URL"), "?total=", total), nil)
+	if err != nil {
+		return 0, err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return 0, errors.New("the price service says " + response.Status)
+	}
+	_, err = fmt.Fscan(response.Body, &price)
+	return price, err
+}

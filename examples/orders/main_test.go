@@ -1,0 +1,101 @@
+package main
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/examples/internal/storytest"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+func TestMain(m *testing.M) { storytest.MainOf(m, main) }
+
+// process is a running copy of the service.
+type process struct {
+	*os.Process
+	url string
+}
+
+func start(t *testing.T, db *testserver.Postgres, prices http.HandlerFunc) process {
+	priceService := httptest.NewServer(prices)
+	t.Cleanup(priceService.Close)
+	cmd := exec.Command(storytest.Build(t, ""))
+	cmd.Env = append(os.Environ(), "ADDR=127.0.0.1:0", "DATABASE_URL="+db.URL(), "PRICE_URL="+priceService.URL)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+	for lines := bufio.NewScanner(out); lines.Scan(); { // GORM logs slow statements there, too
+		if addr, ok := strings.CutPrefix(lines.Text(), "listening on "); ok {
+			go io.Copy(io.Discard, out) //nolint:errcheck // it ends with the process
+			return process{cmd.Process, "http://" + addr}
+		}
+	}
+	t.Fatal("the service did not start")
+	return process{}
+}
+
+// addItem returns the status and the body of the answer.
+func (p process) addItem(order string) string {
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	response, err := client.Post(p.url+"/orders/"+order+"/items", "", nil)
+	if err != nil {
+		return err.Error()
+	}
+	defer response.Body.Close()
+	body, _ := io.ReadAll(response.Body)
+	return fmt.Sprint(response.StatusCode, " ", strings.TrimSpace(string(body)))
+}
+
+func TestTwoProcessesLoseNoUpdateAndAStoppedOneIsRefused(t *testing.T) {
+	db := testserver.StartPostgres(t)
+	one := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, 1) }
+	a, b := start(t, db, one), start(t, db, one)
+
+	var clients sync.WaitGroup
+	for _, p := range []process{a, b, a, b} {
+		clients.Go(func() {
+			for range 10 {
+				assert.Regexp(t, `^200 `, p.addItem("1"))
+			}
+		})
+	}
+	clients.Wait()
+	require.Equal(t, []string{"40"}, db.Strings("SELECT total FROM orders WHERE id = '1'"))
+
+	asked, answer := make(chan struct{}), make(chan struct{})
+	stopped := start(t, db, func(w http.ResponseWriter, r *http.Request) {
+		close(asked)
+		select {
+		case <-answer:
+			fmt.Fprint(w, 1000)
+		case <-r.Context().Done():
+		}
+	})
+	late := make(chan string, 1)
+	go func() { late <- stopped.addItem("2") }()
+	<-asked // it has read the order
+	require.NoError(t, stopped.Signal(syscall.SIGSTOP))
+	db.Exec("UPDATE fencelock_locks SET expires_at = clock_timestamp() WHERE name = 'fencelock/orders/2'") // the TTL has passed
+	require.Equal(t, "200 1", b.addItem("2"))
+	close(answer)
+	require.NoError(t, stopped.Signal(syscall.SIGCONT))
+	require.Regexp(t, `(?s)^409 .*is stale`, <-late)
+	require.Equal(t, []string{"1"}, db.Strings("SELECT total FROM orders WHERE id = '2'"))
+}
