@@ -140,7 +140,7 @@ func (m migration) columns(ctx context.Context, from string) (names []string, er
 		if queryErr != nil {
 			return failure(ctx, queryErr)
 		}
-		defer rows.Close()
+		defer func() { _ = rows.Close() }()
 		names, queryErr = rows.Columns()
 		return queryErr
 	})

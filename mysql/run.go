@@ -70,7 +70,7 @@ func queryKeys(ctx context.Context, q querier, text string) ([]sqlkit.Key, error
 	if err != nil {
 		return nil, failure(ctx, err)
 	}
-	defer rows.Close()
+	defer func() { _ = rows.Close() }()
 	var keys []sqlkit.Key
 	for rows.Next() {
 		var column []byte

@@ -122,7 +122,7 @@ type spyTx struct {
 func (tx spyTx) Commit() error {
 	_, err := through(tx.conn, "COMMIT", func() (struct{}, error) { return struct{}{}, tx.Tx.Commit() })
 	if err != nil {
-		_ = tx.Tx.Rollback()
+		_ = tx.Rollback()
 	}
 	return err
 }

@@ -67,6 +67,8 @@ func TxLock(ctx context.Context, tx *sql.Tx, name string, opts ...fencelock.Opti
 	return token, nil
 }
 
+const rollsBackOnTimeoutSQL = "SELECT @@innodb_rollback_on_timeout LIMIT 1"
+
 // lockWaitPause is the pause before we wait for a row again. MariaDB does not wait at all if
 // innodb_lock_wait_timeout is 0.
 const lockWaitPause = 10 * time.Millisecond
@@ -83,7 +85,7 @@ func (t tables) txLock(ctx context.Context, tx inTx, v values) (TxToken, error) 
 		// The server has rolled back only the statement, unless innodb_rollback_on_timeout is on. Then the transaction is
 		// gone: the next statement would commit by itself, and lock nothing.
 		var gone bool
-		if e := tx.row(ctx, "SELECT @@innodb_rollback_on_timeout", &gone); e != nil || gone {
+		if e := tx.row(ctx, rollsBackOnTimeoutSQL, &gone); e != nil || gone {
 			return 0, errors.Join(err, e)
 		}
 		if err = backoff.Sleep(ctx, lockWaitPause); err != nil {

@@ -58,7 +58,8 @@ func IdleTimeout(d time.Duration) fencelock.Option {
 //
 // It calls fn at most once, and returns its error. If a later holder has been admitted, it does not
 // call fn, and the error matches fencelock.ErrStale. If the error matches [ErrCommitUnknown] or
-// [ErrTxEnded], something may have been committed. After any other error, nothing has.
+// [ErrTxEnded], something may have been committed. After any other error, nothing has, unless fn has
+// ended the transaction and a deadlock, a broken connection or the end of ctx has hidden that.
 //
 // fn must not end the transaction, and DDL such as CREATE TABLE or TRUNCATE does. WithFence then
 // returns ErrTxEnded. It rolls back what fn wrote after the last such statement, because the fence
@@ -178,7 +179,15 @@ func (f *fencedTx) run(ctx context.Context) (called bool, err error) {
 
 // checkOpen returns nil if the transaction can be committed after fn has returned fnErr.
 func (f *fencedTx) checkOpen(ctx context.Context, tx *sql.Tx, fnErr error) error {
-	if isRetryable(fnErr) { // the server may have rolled back, and the caller knows it
+	// If the server has rolled back, the savepoint is gone without a commit. A timeout usually ends
+	// only its statement, and that may be DDL, which commits before it waits.
+	rolledBack := isRetryable(fnErr)
+	if number(fnErr) == errLockWait {
+		if err := row(ctx, tx, rollsBackOnTimeoutSQL, &rolledBack); err != nil {
+			rolledBack = false
+		}
+	}
+	if rolledBack {
 		return fnErr
 	}
 	_, err := exec(ctx, tx, unmarkSQL)

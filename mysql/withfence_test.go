@@ -157,8 +157,18 @@ func TestWithFenceNoticesThatItsTransactionHasEnded(t *testing.T) {
 		require.Equal(t, []string{"200"}, written(), statement)
 	}
 
+	// DDL commits before it waits for its table, so its timeout must not pass for a rollback.
+	_, err := begin(t, db).Exec("INSERT INTO scratch VALUES (1)")
+	require.NoError(t, err)
+	err = mysql.WithFence(long(t), dial(t, s.DSN(), params("lock_wait_timeout=1")), "n", 1, func(tx *sql.Tx) error {
+		_, ddlErr := tx.Exec("TRUNCATE scratch")
+		return ddlErr
+	})
+	require.ErrorContains(t, err, "1205")
+	require.ErrorIs(t, err, mysql.ErrTxEnded)
+
 	failed := errors.New("failed")
-	err := mysql.WithFence(long(t), db, "n", 1, func(tx *sql.Tx) error { return errors.Join(tx.Commit(), failed) })
+	err = mysql.WithFence(long(t), db, "n", 1, func(tx *sql.Tx) error { return errors.Join(tx.Commit(), failed) })
 	require.ErrorIs(t, err, failed)
 	require.ErrorIs(t, err, mysql.ErrTxEnded)
 }
