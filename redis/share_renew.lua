@@ -13,8 +13,8 @@ local time = redis.call('TIME')
 local now = time[1] * 1000 + time[2] / 1000
 local expiry = string.sub(value, 1, 7) == 'shared:' and redis.call('ZSCORE', shares, share)
 if not expiry or expiry - now <= 0 then return 'taken' end
--- First, because a server without memory lets a script use ZADD only after it has deleted something.
-redis.call('ZREM', shares, share)
+-- This removes nothing. A server without memory lets a script use ZADD only after another write command.
+redis.call('ZREM', shares, '')
 redis.call('ZADD', shares, string.format('%.0f', now + ttl), share)
 
 -- The lock expires with the last share, and shows its holder.
