@@ -15,8 +15,8 @@ import (
 	"github.com/fencelock/fencelock/locktest"
 )
 
+// The suite runs many cases at once, with short TTLs. Beside the other tests, they would starve.
 func TestConformance(t *testing.T) {
-	t.Parallel()
 	runConformance(t, dial)
 }
 

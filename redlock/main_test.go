@@ -21,6 +21,9 @@ import (
 // nodesVar tells a worker process the addresses of the nodes.
 const nodesVar = "FENCELOCK_TEST_REDLOCK_NODES"
 
+// Most tests wait for servers and timers, so more of them can run than there are processors.
+var parallelTests = "8"
+
 func TestMain(m *testing.M) {
 	locktest.Work(func(opts ...fencelock.Option) (locktest.Locker, error) {
 		var clients []redis.UniversalClient
@@ -29,8 +32,7 @@ func TestMain(m *testing.M) {
 		}
 		return New(clients, opts...)
 	})
-	// Most tests wait for servers and timers, so more of them can run than there are processors.
-	if err := flag.Set("test.parallel", "8"); err != nil {
+	if err := flag.Set("test.parallel", parallelTests); err != nil {
 		panic(err)
 	}
 	testserver.Main(m)

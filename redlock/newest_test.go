@@ -13,7 +13,6 @@ import (
 
 // scripts/test-newest runs this test, because the oldest go-redis that we support has no AutoPipeline.
 func TestConformanceWithAutoPipeline(t *testing.T) {
-	t.Parallel()
 	runConformance(t, func(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker {
 		nodes := clients(tb, addrs...)
 		for i, node := range nodes {

@@ -90,7 +90,7 @@ func TestReleaseIsRepeatedForANodeThatWasAway(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)
 	p := testserver.NewProxy(t, e[2].Addr())
-	l := dial(t, []string{e[0].Addr(), e[1].Addr(), p.Addr()}, fencelock.TTL(time.Minute), NodeTimeout(time.Second))
+	l := dial(t, []string{e[0].Addr(), e[1].Addr(), p.Addr()}, fencelock.TTL(time.Minute))
 	lock := acquire(t, l, "x")
 	e.eventuallyHeld(t, "x")
 	p.Cut()
