@@ -102,7 +102,7 @@ func (d *driver) newAttempt(r lease.Request, taken string) (*attempt, error) {
 		a.slot = kind + slotName(s.id, n)
 		a.key = queue + a.slot
 	}
-	a.inCrowd = len(siblings) >= crowd
+	a.inCrowd = r.Shared && len(siblings) >= crowd
 	siblings[a.key], d.attempts[r.Attempt] = a, a
 	return a, nil
 }

@@ -364,3 +364,35 @@ func TestManyRefusalsDoNotChangeTheTimeout(t *testing.T) {
 	}))
 	release(t, acquire(t, l, t.Name()))
 }
+
+// Only attempts to share a lock may skip the question who holds it. An exclusive one would take the
+// missing answer for a free lock, and ask again without end.
+func TestTryAcquireIsRefusedWhileManyAttemptsAwaitTheirUndo(t *testing.T) {
+	e := testserver.SharedEtcd(t)
+	c, name := client(t, e.Addr()), t.Name()
+	var healed atomic.Bool
+	defer healed.Store(true)
+	l := tapped(t, e, grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, answer any,
+		cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		if txn, ok := request.(*pb.TxnRequest); ok && deletes(txn, name) && !healed.Load() {
+			return rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		return call(ctx, method, request, answer, cc, opts...)
+	}), fencelock.TTL(time.Minute))
+	acquire(t, open(t, one(e)), name)
+	for i := range 20 {
+		ctx, cancel := context.WithCancel(long(t))
+		var waiter sync.WaitGroup
+		waiter.Go(func() { _, _ = l.Acquire(ctx, name) })
+		eventually(t, func() bool { return len(queue(t, c, name)) == i+2 }, "the waiter queues")
+		time.Sleep(10 * time.Millisecond) // a request that is cancelled in flight would retire the session
+		cancel()
+		waiter.Wait()
+	}
+	ctx, cancel := context.WithTimeout(long(t), 5*time.Second)
+	defer cancel()
+	_, err := l.TryAcquire(ctx, name)
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	require.NoError(t, ctx.Err())
+}
