@@ -18,9 +18,9 @@ type attempt struct {
 	forget      *time.Timer
 	forgetAfter time.Duration
 
-	// unanswered is when the first renewal was sent whose result is unknown, or zero. Only renew
-	// uses it, and the renewals of one lock do not overlap.
-	unanswered time.Time
+	// unanswered says when the renewals with an unknown result were sent, by their nonces. Only
+	// renew uses it, and its calls for one lock do not overlap.
+	unanswered map[string]time.Time
 
 	mu     sync.Mutex
 	latest state // the last version that is known to be ours
@@ -52,6 +52,7 @@ type attempts struct {
 
 func (as *attempts) begin(r lease.Request, base string) *attempt {
 	a := &attempt{base: base, sent: time.Now(), forgetAfter: 3*min(r.TTL, math.MaxInt64/4) + time.Minute}
+	a.unanswered = make(map[string]time.Time)
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	if as.byID == nil {

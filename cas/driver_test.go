@@ -214,6 +214,27 @@ func TestUnansweredRenewalCountsFromItsSend(t *testing.T) {
 	})
 }
 
+// Otherwise the holder would count its TTL from a later time than its contenders.
+func TestLateRenewalIsNotTakenForALaterOne(t *testing.T) {
+	withKnownName(t, func(t *testing.T, _ *server, c *client, l *cas.Locker) {
+		lock := testlock.Acquire(t, l, name)
+		late := make(chan put, 1)
+		holdBack := func(_ context.Context, send put) (string, error) { late <- send; return "", errBroken }
+		c.nextPut(holdBack)
+		c.nextPut(func(_ context.Context, send put) (string, error) { _, _ = (<-late)(); return send() })
+		c.nextPut(holdBack) // the second renewal, after its conflict with the first
+		for range 3 {
+			c.nextPut(failWith(errBroken))
+		}
+		time.Sleep(16 * time.Second) // the holder has found the first renewal
+		_, err := (<-late)()
+		require.NoError(t, err)
+		const since = 8 * time.Second // a third renewal is lost, and the holder finds the second
+		time.Sleep(since)
+		require.Less(t, lock.Valid(), ttl-since)
+	})
+}
+
 func TestThrottlingDelaysAcquireAndFailsTryAcquire(t *testing.T) {
 	withKnownName(t, func(t *testing.T, _ *server, c *client, l *cas.Locker) {
 		throttle := failWith(fmt.Errorf("429: %w", cas.ErrThrottled))

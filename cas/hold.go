@@ -41,16 +41,17 @@ func (d *driver) Renew(ctx context.Context, rs []lease.Request, gs []lease.Grant
 // a slow store, a conflict, a read and a write would not fit into the time that the engine allows.
 func (d *driver) renew(ctx context.Context, r lease.Request, a *attempt) (time.Time, error) {
 	known := a.known()
-	if since := a.unanswered; !since.IsZero() {
+	if len(a.unanswered) > 0 {
 		found, err := d.read(ctx, r.Key)
+		since, arrived := a.unanswered[found.Nonce]
 		switch {
 		case err != nil:
 			return time.Time{}, err
 		case !found.belongsTo(r):
 			return time.Time{}, d.lost(r, found.state)
-		case found.Nonce != known.Nonce:
+		case arrived:
 			a.confirm(found.state)
-			a.unanswered = time.Time{}
+			clear(a.unanswered)
 			return since, nil
 		}
 		known = found.state
@@ -59,15 +60,13 @@ func (d *driver) renew(ctx context.Context, r lease.Request, a *attempt) (time.T
 	s, err := d.replace(ctx, r, known, known.Record)
 	switch {
 	case err != nil:
-		if a.unanswered.IsZero() {
-			a.unanswered = sent
-		}
+		a.unanswered[s.Nonce] = sent
 		return time.Time{}, err
 	case !s.belongsTo(r):
 		return time.Time{}, d.lost(r, s)
 	}
 	a.confirm(s)
-	a.unanswered = time.Time{}
+	clear(a.unanswered)
 	return sent, nil
 }
 
@@ -98,24 +97,28 @@ func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left 
 }
 
 // replace writes next as long as the lock belongs to r. It returns what this call has written, or
-// else a state that does not belong to r.
+// else a state that does not belong to r. With an error, it returns what it has sent last.
 func (d *driver) replace(ctx context.Context, r lease.Request, known state, next casrecord.Record) (state, error) {
 	pauses := conflictPauses()
+	var written state
 	for range maxRounds {
-		written, err := d.write(ctx, r.Key, next, known.version)
-		if err == nil {
+		var err error
+		if written, err = d.write(ctx, r.Key, next, known.version); err == nil {
 			return written, nil
 		}
 		if err = pauseAfterConflict(ctx, &pauses, err); err != nil {
-			return state{}, err
+			return written, err
 		}
 		found, err := d.read(ctx, r.Key)
-		if err != nil || found.Nonce == written.Nonce || !found.belongsTo(r) {
-			return found.state, err
+		if err != nil {
+			return written, err
+		}
+		if found.Nonce == written.Nonce || !found.belongsTo(r) {
+			return found.state, nil
 		}
 		known = found.state // an earlier renewal has arrived, or somebody has added a label
 	}
-	return state{}, errBusy
+	return written, errBusy
 }
 
 // lost ends an attempt whose lock has been replaced by s.
