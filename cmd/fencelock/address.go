@@ -77,8 +77,10 @@ func (a *address) read(rest string) error {
 	err := a.readAround(rest, at)
 	last := strings.LastIndex(rest, "@")
 	switch {
-	case last == at || !strings.Contains(rest[:last], ":"): // no password can end at a later @
+	case last == at:
 		return err
+	case !strings.Contains(rest[:last], ":") && !strings.HasPrefix(a.scheme, "redis"):
+		return err // no password can end at a later @; only redis-cli takes one without a colon
 	case err == nil && a.expectsEveryAt():
 		a.ambiguity = "the URL has an @ after a / or ?; in a password, write / as %2F and ? as %3F, and elsewhere write @ as %40"
 		return nil

@@ -137,6 +137,7 @@ func TestNoMessageContainsAPartOfAPassword(t *testing.T) {
 			"redis+sentinel://:PW@HOST/m/x", "redis+sentinel://HOST/m/x?sentinel_password=PW", "redis+sentinel://HOST/m?sentinel_password=PW&x=1",
 			"postgres://u:PW@HOST/d", "postgres://u:PW@HOST/d?sslmode=nonsense", "postgres://HOST/d?password=PW&sslmode=nonsense",
 			"mysql://u:PW@HOST/d", "mysql://u:PW@HOST/d?parseTime=maybe", "etcd://u:PW@HOST/path", "zk://u:PW@HOST?x=1",
+			"redis://zqzq/PW@HOST/nodb", "redis+cluster://zqzq/PW@HOST?nonsense=1",
 			"gopher://u:PW@HOST", "u:PW@HOST", "u:PW@tcp(HOST)/d",
 		} {
 			on := strings.NewReplacer("PW", password, "HOST", host).Replace(form)

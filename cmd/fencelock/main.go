@@ -93,6 +93,12 @@ func run(args []string) int {
 	}
 	if c.Name == "run" {
 		own, program = split(own, c.Flags)
+		// If the shell has split a URL at a blank, the "program" is the rest of its password.
+		if len(own) >= 2 && own[len(own)-2] == "--on" && len(program) > 0 && args[2+len(own)] != "--" {
+			if _, err := lookUp(program); err != nil && program[0] != "" {
+				out.secrets = append(out.secrets, program[0], unquoted(program[0]))
+			}
+		}
 	}
 	if err := checkOptions(c, own); err != nil {
 		out.json = slices.Contains(own, "--json")

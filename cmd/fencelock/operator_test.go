@@ -60,6 +60,7 @@ func TestAURLInTheWrongPlaceIsNotPrinted(t *testing.T) {
 	for _, args := range [][]string{
 		{secret}, {"run", "--name", "x", secret}, {"run", "--ttl", secret}, {"run", "--busy-code=" + secret}, {"status", "-on" + secret},
 		{"-on" + secret}, {"run", "--name", "x", "--on", "redis://:zqzq", "zqzq@host", "--", "true"},
+		{"run", "--name", "x", "--on", "postgres://" + nobody(t) + "/d?password=a", "zqzq", "--", "true"},
 	} {
 		code, stdout, stderr := fence(t, on(""), args...).wait()
 		require.NotZero(t, code, args)

@@ -53,6 +53,9 @@ func (a address) secrets() (all []string) {
 	}
 	password, _ := a.user.Password()
 	add(password)
+	if password == "" && strings.HasPrefix(a.scheme, "redis") { // redis-cli reads redis://PASSWORD@HOST
+		add(a.user.Username())
+	}
 	_, query, _ := strings.Cut(a.tail, "?")
 	for pair := range strings.SplitSeq(query, "&") {
 		rawKey, written, _ := strings.Cut(pair, "=")
@@ -74,11 +77,7 @@ func unquoted(s string) string {
 // mayHaveSecret reports false only if text is a URL that surely contains no password.
 func mayHaveSecret(text string) bool {
 	a, err := parse(text)
-	if err != nil || a.ambiguity != "" || len(a.secrets()) > 0 {
-		return true
-	}
-	_, hasPassword := a.user.Password()
-	return strings.HasPrefix(a.scheme, "redis") && a.user != nil && !hasPassword // redis-cli reads redis://PASSWORD@HOST
+	return err != nil || a.ambiguity != "" || len(a.secrets()) > 0
 }
 
 // misplacedSecrets returns the arguments that look like a URL with a password. If one stands in the

@@ -145,7 +145,7 @@ func (d Driver) backend(db *testserver.Postgres, addr, parameters string) lockte
 		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
 			p := testserver.NewProxy(t, addr)
 			pool := d.open(t, db.Via(p.Addr())+parameters)
-			pool.SetMaxOpenConns(20) // on a slow link, locks that wait for a connection would expire
+			pool.SetMaxOpenConns(60) // on a slow link, locks that wait for a connection would expire
 			t.Cleanup(p.Cut)         // the pool need not wait for a network that has gone
 			return lease(t, pool, opts), testserver.Link{Proxy: p}
 		},

@@ -1,12 +1,14 @@
 package pgsql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/fencelock/fencelock/internal/pgstore"
 )
@@ -35,10 +37,13 @@ func query(ctx context.Context, q querier, text string, args []any, row func(pgs
 // orContext returns the error of ctx instead of err if ctx has ended. lib/pq reports only the
 // consequence, such as a cancelled statement.
 func orContext(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil {
-		return ctx.Err()
+	if err == nil {
+		return nil
 	}
-	return err
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		<-ctx.Done() // a dialer may notice the deadline a moment before ctx does
+	}
+	return cmp.Or(ctx.Err(), err)
 }
 
 // transaction implements pgstore.Tx. Commit and Rollback obey the ctx of BeginTx.
