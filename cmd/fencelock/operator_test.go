@@ -113,7 +113,7 @@ func TestAMistakeFailsAtOnceAndSaysWhatToWrite(t *testing.T) {
 		"status --name":               "as in --name nightly",
 		"stauts":                      "did you mean status?",
 		"frobnicate":                  `there is no command "frobnicate"; see fencelock help`,
-		"run --nmae x true":           "did you mean --name?",
+		"run --nxme x true":           "did you mean --name?",
 		"break --name x":              "--force",
 		"prune":                       "prune is for PostgreSQL and MySQL",
 		"run --wait 1h --name " + strings.Repeat("x", 9000) + " true":                 "at most 8192",

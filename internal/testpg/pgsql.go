@@ -102,7 +102,7 @@ func lastValue(ctx context.Context, tx *sql.Tx, text string) (value string, err 
 	if err != nil {
 		return "", err
 	}
-	defer rows.Close()
+	defer func() { _ = rows.Close() }()
 	for rows.Next() {
 		if err = rows.Scan(&value); err != nil {
 			return "", err

@@ -37,14 +37,14 @@ func (c Client) RegisterWorker() {
 			if failure := write(name + " of the stopped holder")(q); failure != nil {
 				return failure
 			}
-			fmt.Fprintln(out, "inside")
+			_, _ = fmt.Fprintln(out, "inside")
 			statement, failure := bufio.NewReader(in).ReadString('\n')
 			if failure == nil && statement != "\n" {
 				_, failure = q(statement)
 			}
 			return failure
 		}, idleOptions(args[2])...)
-		fmt.Fprintf(out, "failed: %t, unknown: %t\n", err != nil, errors.Is(err, pg.ErrCommitUnknown))
+		_, _ = fmt.Fprintf(out, "failed: %t, unknown: %t\n", err != nil, errors.Is(err, pg.ErrCommitUnknown))
 		return nil
 	})
 }

@@ -25,7 +25,7 @@ func query(ctx context.Context, q querier, text string, args []any, row func(pgs
 	if err != nil {
 		return err
 	}
-	defer rows.Close()
+	defer func() { _ = rows.Close() }()
 	for rows.Next() {
 		if err = row(rows); err != nil {
 			return err

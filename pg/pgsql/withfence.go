@@ -49,7 +49,7 @@ func WithFence(
 	if err != nil {
 		return fenced.Failed(ctx, "begin", err)
 	}
-	defer c.Close()
+	defer func() { _ = c.Close() }()
 	err = fenced.Run(ctx, transaction{tx}, func() error { return fn(tx) })
 	if pgstore.IsReadOnly(err) { // after a failover, the pool would keep its connections to the former primary
 		discard(c)
