@@ -32,17 +32,17 @@ const published = `    scenario  fence  sales  coupons  sold twice  refused  sol
 func table(rows []row, detailed bool) string {
 	var text strings.Builder
 	t := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(t, "scenario\tfence\tsales\tcoupons\tsold twice\trefused\t")
+	_, _ = fmt.Fprint(t, "scenario\tfence\tsales\tcoupons\tsold twice\trefused\t")
 	if detailed {
-		fmt.Fprint(t, "sold out\ttime-outs\tlocks/s\tp95 token\t")
+		_, _ = fmt.Fprint(t, "sold out\ttime-outs\tlocks/s\tp95 token\t")
 	}
 	for _, r := range rows {
-		fmt.Fprintf(t, "\n%s\t%s\t%d\t%d\t%d\t%d\t", r.Scenario, r.Fence, r.OK, r.Rows, r.Phantom, r.Refused)
+		_, _ = fmt.Fprintf(t, "\n%s\t%s\t%d\t%d\t%d\t%d\t", r.Scenario, r.Fence, r.OK, r.Rows, r.Phantom, r.Refused)
 		if detailed {
-			fmt.Fprintf(t, "%d\t%d\t%.1f\t%s\t", r.SoldOut, r.Timeouts, r.LocksPerS, r.tokenTime())
+			_, _ = fmt.Fprintf(t, "%d\t%d\t%.1f\t%s\t", r.SoldOut, r.Timeouts, r.LocksPerS, r.tokenTime())
 		}
 	}
-	fmt.Fprintln(t)
+	_, _ = fmt.Fprintln(t)
 	_ = t.Flush() // a strings.Builder does not fail
 	return text.String()
 }

@@ -71,7 +71,7 @@ func (s service) handle(w http.ResponseWriter, r *http.Request) {
 	lost, _ := errors.AsType[*fencelock.LostError](err)
 	switch {
 	case err == nil, lost != nil && lost.Finished:
-		fmt.Fprintln(w, order.Total)
+		_, _ = fmt.Fprintln(w, order.Total)
 	case errors.Is(err, pgsql.ErrCommitUnknown): // the client must look before it tries again
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrStale), lost != nil:

@@ -43,7 +43,7 @@ func start(t *testing.T, db *testserver.Postgres, prices http.HandlerFunc) proce
 	})
 	for lines := bufio.NewScanner(out); lines.Scan(); { // GORM logs slow statements there, too
 		if addr, ok := strings.CutPrefix(lines.Text(), "listening on "); ok {
-			go io.Copy(io.Discard, out) //nolint:errcheck // it ends with the process
+			go io.Copy(io.Discard, out) // ends with the process
 			return process{cmd.Process, "http://" + addr}
 		}
 	}

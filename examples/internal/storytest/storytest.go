@@ -33,7 +33,7 @@ const programName = "program"
 func MainOf(m *testing.M, main func()) {
 	self, err := os.Executable()
 	if filepath.Base(os.Args[0]) == programName || os.Getenv(programEnv) != "" {
-		os.Setenv(programEnv, "1") // for the copies of itself that the program starts
+		_ = os.Setenv(programEnv, "1") // for the copies of itself that the program starts
 		main()
 		os.Exit(0)
 	}
