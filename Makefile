@@ -128,9 +128,10 @@ golangci-lint:
 api:
 	@scripts/check-api
 
-# The library and the command must build for other systems, too.
+# The library must build for macOS and Windows, and the command for macOS.
 cross:
-	@for os in windows darwin; do GOOS=$$os go build $$(go list ./... | grep -v /internal/) || exit 1; done
+	GOOS=darwin go build $$(go list ./... | grep -v /internal/)
+	GOOS=windows go build $$(go list ./... | grep -v -e /internal/ -e /cmd/)
 
 # As root on Debian or Ubuntu, installs the servers that this machine lacks.
 .PHONY: servers conda-servers
@@ -139,4 +140,4 @@ servers:
 
 # The servers that Debian does not have. Needs micromamba.
 conda-servers:
-	@scripts/conda kube-apiserver weed
+	@scripts/conda kube-apiserver

@@ -50,6 +50,7 @@ func openDatabase(pool *pgxpool.Pool, set option.Set) (*database, error) {
 	}
 	config := pool.Config()
 	d := &database{pool: pool, t: t, slice: defaultSlice}
+	//lint:ignore SA1019 pools that still use the deprecated hook set the search_path there
 	d.prepares = config.PrepareConn != nil || config.BeforeAcquire != nil //nolint:staticcheck // people still set it
 	d.DB = pgstore.NewDB(d, t)
 	return d, nil
