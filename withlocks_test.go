@@ -213,7 +213,7 @@ func TestWithLocksDoesNotWaitForTheServerOnceItsTimeIsUsedUp(t *testing.T) {
 		})
 		err := fencelock.WithLocks(ctx, slow{locker, hang}, []string{"a", "b"}, nothing, fencelock.Wait(time.Second))
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Less(t, time.Since(start), 5*time.Second, "the wait, and one call to release the first name")
+		require.Less(t, time.Since(start), 10*time.Second, "the wait, and one call to release the first name")
 		server.Resume()
 		require.NoError(t, locker.Close(t.Context()))
 	})

@@ -184,7 +184,7 @@ func TestAnAbandonedWriteDoesNotComeBack(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
-	client := dial(t, p.Addr(), func(o *goredis.Options) { o.ReadTimeout = 200 * time.Millisecond })
+	client := dial(t, p.Addr(), func(o *goredis.Options) { o.ReadTimeout = 2 * time.Second }) // only for the disturbed copy
 	for i, c := range []struct {
 		client  redis.Client
 		disturb func(testserver.Match) *testserver.Trap

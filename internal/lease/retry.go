@@ -19,7 +19,7 @@ func (l *Locker) undoLocked(r Request) {
 // of f.
 func (l *Locker) retry(ttl time.Duration, f func(context.Context) error) error {
 	pauses := backoff.Backoff{Min: 5 * time.Millisecond, Max: time.Second}
-	timeouts := backoff.Backoff{Min: callTimeout(ttl), Max: max(callTimeout(ttl), ttl/4)}
+	timeouts := backoff.Backoff{Min: firstTimeout(ttl), Max: max(firstTimeout(ttl), ttl/4)}
 	all := context.Background()
 	if _, endless := l.driver.(SessionSharer); !endless {
 		var cancel context.CancelFunc
@@ -43,10 +43,16 @@ func (l *Locker) retry(ttl time.Duration, f func(context.Context) error) error {
 	}
 }
 
-// callTimeout is how long one release or clean-up may take at first. That is enough for a server
-// whose replies take a tenth of the TTL, but a caller of Release does not wait for minutes.
+// firstTimeout limits the first call of retry. It is short, because a request that was lost keeps
+// the lock taken until it is repeated. A slow server gets more time from the later calls.
+func firstTimeout(ttl time.Duration) time.Duration {
+	return min(max(ttl/2, 100*time.Millisecond), 2*time.Second)
+}
+
+// callTimeout limits a call whose result somebody waits for, such as a release. That is enough for a
+// server whose replies take a tenth of the TTL, but a caller of Release does not wait for minutes.
 func callTimeout(ttl time.Duration) time.Duration {
-	return max(min(max(ttl/2, 100*time.Millisecond), 2*time.Second), min(ttl/4, 15*time.Second))
+	return max(firstTimeout(ttl), min(ttl/4, 15*time.Second))
 }
 
 // minimum estimates how long something takes when the machine is idle. It follows a shorter measurement at once, but rises
