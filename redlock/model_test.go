@@ -53,8 +53,8 @@ func (m *model) judge(attempt string, b block) verdict {
 }
 
 func (m *model) release(attempt string, last fencelock.Token, reason string) standing {
-	had := m.attempt == attempt && m.block.last == last
-	if m.attempt == attempt && (reason == forRelease || m.block.last <= last) {
+	had := (m.attempt == attempt || m.attempt != "" && reason == forBreak) && m.block.last == last
+	if had || m.attempt == attempt && (reason == forRelease || m.block.last <= last) {
 		m.attempt = ""
 	}
 	if last > m.counter && last-day <= max(m.counter, m.now) {

@@ -22,7 +22,9 @@ local deleted = false
 local lastHere = string.match(lock or '', '%d+$')
 -- If the node has accepted the attempt again since this call was made, the lock has a greater token, and it stays. But an
 -- attempt that is over must leave nothing, even if its process has forgotten the last token and names a lower one.
-if lock and string.sub(lock, 1, 33) == attempt .. ':' and (reason == 'release' or tonumber(lastHere) <= tonumber(last)) then
+local ours = lock and string.sub(lock, 1, 33) == attempt .. ':' and (reason == 'release' or tonumber(lastHere) <= tonumber(last))
+-- Break goes by the token: MinHold gives a lock another owner, and that may have reached only some nodes.
+if ours or reason == 'break' and lastHere == last then
   redis.call('DEL', KEYS[1]) -- first, because a server at maxmemory allows all writes after this one
   lock, deleted = false, true
 end

@@ -36,11 +36,9 @@ func (d *driver) Status(ctx context.Context, key string) (fencelock.Status, erro
 // Break implements lease.Inspector. The lock may remain at a minority of the nodes that have not answered.
 func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) error {
 	views, err := d.views(ctx, key)
-	broken := make(map[string]bool) // a lock has two owners if only some nodes keep it for MinHold
 	for _, v := range views {
-		if owner, b, ok := parseLock(v.lock); ok && b.first == first && !broken[owner] && err == nil {
-			broken[owner] = true
-			err = d.undo(ctx, lease.Request{Key: key, Attempt: owner, TTL: max(v.left, d.ttl)}, b.last, forBreak)
+		if owner, b, ok := parseLock(v.lock); ok && b.first == first && err == nil {
+			return d.undo(ctx, lease.Request{Key: key, Attempt: owner, TTL: max(v.left, d.ttl)}, b.last, forBreak)
 		}
 	}
 	return err
