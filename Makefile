@@ -30,17 +30,17 @@ export GORACE = atexit_sleep_ms=100
 # $(call each,COMMAND[,MODULES]) runs COMMAND for every module m, all of them even if one fails.
 each = @failed=0; for m in $(or $(2),$(MODULES)); do $(1) || failed=1; done; exit $$failed
 
-# $(call test,JOBS,MODULES,FLAGS) tests JOBS packages at a time. Tests wait most of the time, so
-# that is more than there are processors.
+# $(call test,JOBS,MODULES,FLAGS) tests JOBS packages at a time. More than three starve the
+# servers on two cores.
 test = @go run ./internal/testrun -j $(1) $(2) -- -count=1 -vet=off -timeout 30m $(3) $(TESTFLAGS)
 
 # With -short, tests that take long are skipped, and large tables run a sample.
 .PHONY: test test-race test-long
 test: servers
-	$(call test,4,$(SERVERS) $(LIGHT),-short)
+	$(call test,3,$(SERVERS) $(LIGHT),-short)
 
 test-race: servers
-	$(call test,3,$(LIGHT),-short -race)
+	$(call test,2,$(LIGHT),-short -race)
 
 # Everything else, including the torture runs and the sabotage. Needs micromamba.
 test-long: servers conda-servers

@@ -18,6 +18,9 @@ var (
 	said sync.Map  // reasons already printed
 )
 
+// trier is a Machine. Its caller gets an error for what is missing, so no test is left out.
+type trier interface{ Try(f func()) error }
+
 // Missing skips the test because something on this machine is missing, loudly, or fails it under RequireEnv.
 func Missing(tb testing.TB, format string, args ...any) {
 	tb.Helper()
@@ -25,8 +28,10 @@ func Missing(tb testing.TB, format string, args ...any) {
 	if os.Getenv(RequireEnv) == "1" {
 		tb.Fatalf("testserver: %s (%s=1)", why, RequireEnv)
 	}
-	if _, again := said.LoadOrStore(why, true); !again {
-		fmt.Fprintf(loud, "SKIPPED: %s\n", why)
+	if _, handles := tb.(trier); !handles {
+		if _, again := said.LoadOrStore(why, true); !again {
+			fmt.Fprintf(loud, "SKIPPED: %s\n", why)
+		}
 	}
 	tb.Skipf("testserver: %s", why)
 }
