@@ -205,7 +205,13 @@ func (t *tester) release(lock fencelock.Lock) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), longWait)
 	defer cancel()
-	if err := lock.Release(ctx); err != nil {
+	err := lock.Release(ctx)
+	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrLost) {
+		// A backend may give up waiting for a busy server. The release goes on, and a second call
+		// waits for its result.
+		err = lock.Release(ctx)
+	}
+	if err != nil {
 		t.Errorf("Release of %.60q: %v", lock.Name(), err)
 	}
 }
