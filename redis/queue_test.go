@@ -593,6 +593,7 @@ func TestStatusCountsNoCrashedWaiters(t *testing.T) {
 	l := open(t, dial(t, s.Addr()))
 	lock := acquire(t, l, "n")
 	crashing := testserver.StartWorker(t, "hold", s.Addr(), "n", "30s")
+	eventually(t, func() bool { return queued(s, "fencelock/n") == 1 }, "the other process queues")
 	got := wants(t, s, open(t, dial(t, s.Addr())), "n")
 	waiters := func(n int) func() bool {
 		return func() bool {

@@ -79,9 +79,14 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 			}
 		},
 		Residue: func(testing.TB) []string {
+			// If the reply that opens a session is lost, nobody knows its password, so nobody can
+			// close it. It has no connection and no node, and ends after its TTL.
 			var left []string
+			connections := leader().Ask("cons")
 			for _, id := range leader().Sessions() {
-				left = append(left, "session "+id)
+				if strings.Contains(connections, "sid="+id+",") {
+					left = append(left, "session "+id)
+				}
 			}
 			return append(left, leader().Ephemerals()...)
 		},

@@ -30,7 +30,7 @@ func Missing(tb testing.TB, format string, args ...any) {
 	}
 	if _, handles := tb.(trier); !handles {
 		if _, again := said.LoadOrStore(why, true); !again {
-			fmt.Fprintf(loud, "SKIPPED: %s\n", why)
+			_, _ = fmt.Fprintf(loud, "SKIPPED: %s\n", why)
 		}
 	}
 	tb.Skipf("testserver: %s", why)
