@@ -127,13 +127,13 @@ func field(all []contender, w workload) []contender {
 }
 
 func printRows(out io.Writer, w workload, rows []row) {
-	fmt.Fprintf(out, "\n%s: %s\n%-34s %10s %9s %9s %9s %9s %9s %7s %7s %9s %6s\n", w.name, w.what,
+	_, _ = fmt.Fprintf(out, "\n%s: %s\n%-34s %10s %9s %9s %9s %9s %9s %7s %7s %9s %6s\n", w.name, w.what,
 		"", "locks/s", "p50 ms", "p95 ms", "p99 ms", "max ms", "time-outs", "cmds", "cpu us", "server us", "fair")
 	slices.SortStableFunc(rows, func(a, b row) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(b.Locks, a.Locks))
 	})
 	for _, r := range rows {
-		fmt.Fprintf(out, "%-34s %10.0f %9.2f %9.2f %9.2f %9.2f %9d %7.1f %7.0f %9.0f %6.2f", r.Who, r.Locks,
+		_, _ = fmt.Fprintf(out, "%-34s %10.0f %9.2f %9.2f %9.2f %9.2f %9d %7.1f %7.0f %9.0f %6.2f", r.Who, r.Locks,
 			r.P50/1000, r.P95/1000, r.P99/1000, r.Max/1000, r.Timeouts, r.Commands, r.Spent, r.Server, r.Unfair)
 		if r.Extra != "" {
 			fmt.Fprintf(out, "  %s", r.Extra)
@@ -143,7 +143,7 @@ func printRows(out io.Writer, w workload, rows []row) {
 }
 
 func printRatios(out io.Writer, ratios []ratio) {
-	fmt.Fprintf(out, "\n%-90s %9s %9s\n", "", "measured", "wanted")
+	_, _ = fmt.Fprintf(out, "\n%-90s %9s %9s\n", "", "measured", "wanted")
 	for _, r := range ratios {
 		what, verdict := fmt.Sprintf("%s: %s, %s", r.Workload, r.Ours, r.Figure), ""
 		if r.Peer != "" {
@@ -152,6 +152,6 @@ func printRatios(out io.Writer, ratios []ratio) {
 		if !r.met() {
 			verdict = "  MISSED"
 		}
-		fmt.Fprintf(out, "%-90s %9.2f %9s%s\n", what, r.Ratio, r.wanted(), verdict)
+		_, _ = fmt.Fprintf(out, "%-90s %9.2f %9s%s\n", what, r.Ratio, r.wanted(), verdict)
 	}
 }
