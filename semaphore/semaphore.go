@@ -55,13 +55,15 @@ import (
 type Semaphore struct {
 	locker  fencelock.Locker
 	n       int
-	patrols sync.Map // by name, the *waiter that looks for free slots without the search lock
+	patrols *sync.Map // by name, the *waiter that looks for free slots without the search lock
 }
 
 var _ fencelock.Locker = (*Semaphore)(nil)
 
 // New returns a Semaphore with n slots for each name. It sends no request.
-func New(l fencelock.Locker, n int) *Semaphore { return &Semaphore{locker: l, n: n} }
+func New(l fencelock.Locker, n int) *Semaphore {
+	return &Semaphore{locker: l, n: n, patrols: new(sync.Map)}
+}
 
 // Acquire waits until a slot of name is free. See [fencelock.Locker]. The option
 // [fencelock.Shared] is refused.
