@@ -70,6 +70,7 @@ func TestASlowObserverDelaysNothing(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		start := time.Now()
 		k := acquire(t, l, "held")
+		synctest.Wait() // the observer is busy with the first event, so it takes no others off the queue
 		for range maxQueuedEvents {
 			free(t, acquire(t, l, "a"))
 		}
