@@ -156,6 +156,9 @@ func breakEndsOnlyOneLease(t *tester) {
 	l, other, name := t.newLocker(t.shortTTL()), t.newLocker(), t.newName()
 	lock := t.acquire(l, name)
 	token := t.status(other, name).Token
+	if err := lock.Err(); err != nil { // other cases check that locks are renewed
+		t.repeat("the lock ended before Break: %v", err)
+	}
 	t.breakLock(other, name, token)
 	if s := t.status(other, name); s.Held {
 		t.Errorf("Status after Break: %+v, want a free lock", s)
