@@ -1,8 +1,8 @@
-// Command upload shows how a fence protects an object in an object store. Two workers overwrite the object under a lock.
-// The first one is paused for longer than its TTL during its upload, and the second one uploads in the meantime. When the
-// first one resumes, the token in the metadata of the object stops its late write.
+// Command upload shows how the fence of package s3 protects a report in a bucket. Two workers
+// replace the report under a lock. A is paused for longer than its TTL during its upload, and B
+// uploads in the meantime. When A resumes, the fence refuses its write, so B's report stays.
 //
-// Start reading at upload.go.
+// It starts its own S3 server, so it needs only Go. Start reading at upload.go.
 //
 //	go -C examples run ./upload [-json]
 package main
@@ -14,13 +14,9 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"os"
-	"time"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/mem"
 )
 
 // event is something that a process has done.
@@ -44,10 +40,19 @@ func main() {
 		out := json.NewEncoder(os.Stdout)
 		tell = func(e event) { _ = out.Encode(e) }
 	}
-	if err := story(context.Background(), tell); err != nil {
+	if err := run(context.Background(), tell); err != nil {
 		fmt.Fprintln(os.Stderr, "upload:", err)
 		os.Exit(1)
 	}
+}
+
+func run(ctx context.Context, tell func(event)) error {
+	b, stop, err := serve(ctx)
+	if err != nil {
+		return err
+	}
+	defer stop()
+	return story(ctx, b, tell)
 }
 
 func parse(args []string, output io.Writer) (asJSON bool, err error) {
@@ -59,72 +64,4 @@ func parse(args []string, output io.Writer) (asJSON bool, err error) {
 		fmt.Fprintln(output, "upload:", err)
 	}
 	return asJSON, err
-}
-
-const report = "reports/2026-11.csv"
-
-func story(ctx context.Context, tell func(event)) error {
-	b, stop, err := serve()
-	if err != nil {
-		return err
-	}
-	defer stop()
-	server := mem.NewServer() // any backend would do; this one can pause a process
-	first, err := mem.New(server, fencelock.TTL(200*time.Millisecond))
-	if err != nil {
-		return err
-	}
-	defer first.Close(ctx)
-	second, err := mem.New(server)
-	if err != nil {
-		return err
-	}
-	defer second.Close(ctx)
-
-	err = fencelock.WithLock(ctx, first, report, func(_ context.Context, token fencelock.Token) error {
-		tell(event{"A", "locked", token})
-		first.Link().Freeze() // it is paused, and its renewals with it
-		tell(event{"A", "paused", token})
-		err := fencelock.WithLock(ctx, second, report, func(ctx context.Context, token fencelock.Token) error {
-			tell(event{"B", "locked", token})
-			err := b.put(ctx, report, token, []byte("B's numbers"))
-			if err == nil {
-				tell(event{"B", "wrote", token})
-			}
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		first.Link().Heal()
-		tell(event{"A", "woke", token})
-		// It ignores its ctx, as a library or a running system call may.
-		err = b.put(context.WithoutCancel(ctx), report, token, []byte("A's numbers, of before"))
-		if errors.Is(err, fencelock.ErrStale) {
-			tell(event{"A", "refused", token})
-		}
-		return err
-	})
-	switch {
-	case !errors.Is(err, fencelock.ErrStale):
-		return fmt.Errorf("the server should have refused the late write, but the result was: %w", err)
-	case !errors.Is(err, fencelock.ErrLost):
-		return fmt.Errorf("WithLock should have reported the loss of the lock, but returned: %w", err)
-	}
-	return nil
-}
-
-// serve starts an object store.
-func serve() (b bucket, stop func(), err error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return b, nil, err
-	}
-	server := &http.Server{Handler: &objects{all: make(map[string]object)}, ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(l) }()
-	transport := &http.Transport{}
-	return bucket{"http://" + l.Addr().String(), &http.Client{Transport: transport}}, func() {
-		transport.CloseIdleConnections()
-		_ = server.Close()
-	}, nil
 }

@@ -1,15 +1,14 @@
 package main
 
 import (
-	"fmt"
 	"io"
-	"net/http"
-	"sync"
 	"testing"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/cas"
 	"github.com/fencelock/fencelock/examples/internal/storytest"
 )
 
@@ -26,51 +25,27 @@ func TestTheStoryIsTold(t *testing.T) {
 	require.Greater(t, events[2].Token, events[0].Token)
 }
 
-func get(t *testing.T, b bucket, name string) string {
+func newBucket(t *testing.T) bucket {
 	t.Helper()
-	resp, err := b.client.Get(b.url + "/" + name)
+	b, stop, err := serve(t.Context())
 	require.NoError(t, err)
-	defer resp.Body.Close()
-	require.Equal(t, http.StatusOK, resp.StatusCode)
-	body, err := io.ReadAll(resp.Body)
-	require.NoError(t, err)
-	return string(body)
+	t.Cleanup(stop)
+	return b
 }
 
-func TestAPutIsFenced(t *testing.T) {
-	b, stop, err := serve()
-	require.NoError(t, err)
-	defer stop()
-	put := func(token fencelock.Token, body string) error { return b.put(t.Context(), "x", token, []byte(body)) }
-	require.NoError(t, put(5, "five"))
-	require.NoError(t, put(5, "five again"))
-	var stale *fencelock.StaleError
-	require.ErrorAs(t, put(4, "four"), &stale)
-	require.Equal(t, fencelock.StaleError{Name: "x", Have: 4, Want: 5}, *stale)
-	require.Equal(t, "five again", get(t, b, "x"))
-	require.NoError(t, put(10, "ten"), "a number, not a text")
-	require.ErrorIs(t, put(9, "nine"), fencelock.ErrStale)
-}
+func TestPausedHolderUploadsItsObjectButReadersNeverSeeIt(t *testing.T) {
+	b := newBucket(t)
+	require.NoError(t, story(t.Context(), b, func(event) {}))
 
-// Whoever is first at the store: in the end it has what the latest holder wrote.
-func TestManyAtOnce(t *testing.T) {
-	b, stop, err := serve()
+	uploads, err := b.client.ListObjectsV2(t.Context(), &awss3.ListObjectsV2Input{
+		Bucket: aws.String(bucketName),
+		Prefix: aws.String(dir + "fences/" + cas.SafeName(report) + "/uploads/"),
+	})
 	require.NoError(t, err)
-	defer stop()
-	const writers = 8
-	var all sync.WaitGroup
-	for token := 1; token <= writers; token++ {
-		all.Go(func() {
-			for range 5 {
-				err := b.put(t.Context(), "x", fencelock.Token(token), fmt.Append(nil, token))
-				if token == writers && err != nil {
-					t.Error(err)
-				}
-			}
-		})
-	}
-	all.Wait()
-	require.Equal(t, fmt.Sprint(writers), get(t, b, "x"))
+	require.Len(t, uploads.Contents, 2, "A must get past the first check, and be refused at the commit")
+	text, err := b.read(t.Context(), report)
+	require.NoError(t, err)
+	require.Equal(t, "B's numbers", text)
 }
 
 func TestBadFlags(t *testing.T) {

@@ -1,99 +1,88 @@
 package main
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"strconv"
+	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/mem"
 )
-
-// bucket overwrites objects of a store that has conditional writes, by tokens.
-// Every object carries the token of its last writer in its metadata.
-//
-// It takes a store that tells each write from the one before, and a PUT that says
-// which one it replaces: Azure's ETag and If-Match, Google's generation and
-// x-goog-if-generation-match. So check and write are one step, though the check is
-// made here. S3 has If-Match, too, but its ETag is a hash of the content: two writes
-// of the same bytes look the same to it, so there the token must be part of the
-// bytes.
-type bucket struct {
-	url    string
-	client *http.Client
-}
 
 const (
-	tokenHeader = "X-Meta-Fence-Token"
-	tries       = 100 // who meets somebody else at every one of so many tries gives up
+	report     = "reports/2026-11.csv"
+	numbersOfA = "A's numbers"
+	numbersOfB = "B's numbers"
 )
 
-// put writes an object unless a later holder has: then the error matches
-// fencelock.ErrStale. It reads nothing of what was there before; one who changes
-// what he has read must claim the object before, with a put of what it is.
-func (b bucket) put(ctx context.Context, name string, token fencelock.Token, body []byte) error {
-	for range tries {
-		tag, seen, err := b.look(ctx, name)
-		if err != nil {
-			return err
+// workerB is the code to copy. Upload admits the token, hands out a new key, and then makes that
+// object the report, unless it has admitted a greater token in the meantime.
+func workerB(ctx context.Context, locker fencelock.Locker, b bucket, tell func(event)) error {
+	return fencelock.WithLock(ctx, locker, report, func(ctx context.Context, token fencelock.Token) error {
+		tell(event{"B", "locked", token})
+		err := b.fence.Upload(ctx, report, token, func(ctx context.Context, key string) error {
+			return b.putObject(ctx, key, numbersOfB)
+		})
+		if err == nil {
+			tell(event{"B", "wrote", token})
 		}
-		if seen > token {
-			return &fencelock.StaleError{Name: name, Have: token, Want: seen}
-		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodPut, b.url+"/"+name, bytes.NewReader(body))
-		if err != nil {
-			return err
-		}
-		req.Header.Set(tokenHeader, token.String())
-		if tag == "" {
-			req.Header.Set("If-None-Match", "*")
-		} else {
-			req.Header.Set("If-Match", tag)
-		}
-		resp, err := b.do(req)
-		switch {
-		case err != nil:
-			return err
-		case resp.StatusCode == http.StatusPreconditionFailed:
-			// Somebody has written meanwhile. Who is it?
-		case resp.StatusCode/100 == 2:
-			return nil
-		default:
-			return fmt.Errorf("PUT %s: %s", name, resp.Status)
-		}
-	}
-	return fmt.Errorf("PUT %s: others changed the object during each of %d tries; try again later", name, tries)
+		return err
+	})
 }
 
-// look returns the tag of what is there, "" if nothing is, and its writer's token.
-func (b bucket) look(ctx context.Context, name string) (tag string, token fencelock.Token, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodHead, b.url+"/"+name, nil)
+// workerA does the same, but is paused at the worst moment: after the fence has admitted its token.
+func workerA(ctx context.Context, locker fencelock.Locker, b bucket, tell func(event), pause func() error) error {
+	return fencelock.WithLock(ctx, locker, report, func(ctx context.Context, token fencelock.Token) error {
+		tell(event{"A", "locked", token})
+		// A misses the loss of its lock, so only the fence can stop it.
+		ctx = context.WithoutCancel(ctx)
+		err := b.fence.Upload(ctx, report, token, func(ctx context.Context, key string) error {
+			tell(event{"A", "paused", token})
+			if err := pause(); err != nil {
+				return err
+			}
+			tell(event{"A", "woke", token})
+			return b.putObject(ctx, key, numbersOfA) // succeeds, but no reader will get this object
+		})
+		if errors.Is(err, fencelock.ErrStale) {
+			tell(event{"A", "refused", token})
+		}
+		return err
+	})
+}
+
+// story runs B during A's pause, and returns an error unless B's report survives.
+func story(ctx context.Context, b bucket, tell func(event)) error {
+	locks := mem.NewServer() // any backend would do; this one can pause a process
+	lockerA, err := mem.New(locks, fencelock.TTL(200*time.Millisecond))
 	if err != nil {
-		return "", 0, err
+		return err
 	}
-	resp, err := b.do(req)
+	defer func() { _ = lockerA.Close(ctx) }()
+	lockerB, err := mem.New(locks)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lockerB.Close(ctx) }()
+
+	err = workerA(ctx, lockerA, b, tell, func() error {
+		lockerA.Link().Freeze() // A's renewals stop, so its lock expires
+		defer lockerA.Link().Heal()
+		return workerB(ctx, lockerB, b, tell)
+	})
 	switch {
-	case err != nil:
-		return "", 0, err
-	case resp.StatusCode == http.StatusNotFound:
-		return "", 0, nil
-	case resp.StatusCode != http.StatusOK:
-		return "", 0, fmt.Errorf("HEAD %s: %s", name, resp.Status)
+	case err == nil:
+		return errors.New("the fence should have refused A's write, but accepted it")
+	case !errors.Is(err, fencelock.ErrStale):
+		return fmt.Errorf("the fence should have refused A's write, but the result was: %w", err)
+	case !errors.Is(err, fencelock.ErrLost):
+		return fmt.Errorf("WithLock should have reported the loss of the lock, but returned: %w", err)
 	}
-	n, err := strconv.ParseInt(resp.Header.Get(tokenHeader), 10, 64)
-	if err != nil {
-		return "", 0, fmt.Errorf("%s has no valid header %s, so its writer did not use a token", name, tokenHeader)
-	}
-	return resp.Header.Get("ETag"), fencelock.Token(n), nil
-}
 
-func (b bucket) do(req *http.Request) (*http.Response, error) {
-	resp, err := b.client.Do(req)
-	if err != nil {
-		return nil, err
+	text, err := b.read(ctx, report)
+	if err == nil && text != numbersOfB {
+		return fmt.Errorf("the report should be %q, but is %q", numbersOfB, text)
 	}
-	_, _ = io.Copy(io.Discard, resp.Body)
-	return resp, resp.Body.Close()
+	return err
 }
