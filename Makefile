@@ -140,4 +140,4 @@ servers:
 
 # The servers that Debian does not have. Needs micromamba.
 conda-servers:
-	@scripts/conda kube-apiserver
+	@scripts/conda kube-apiserver weed

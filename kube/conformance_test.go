@@ -18,7 +18,6 @@ import (
 	"github.com/fencelock/fencelock/locktest"
 )
 
-// Package cas runs the whole suite for the driver, on a simulated clock.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	s := newSpace(t)
@@ -71,7 +70,7 @@ func TestConformance(t *testing.T) {
 		TTL:      3 * time.Second,
 		Unfair:   true,
 		Features: locktest.MinHold | locktest.Holder,
-		Scope:    locktest.ScopeCore,
+		Scope:    testcas.Scope(),
 	})
 }
 

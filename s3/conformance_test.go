@@ -18,8 +18,7 @@ import (
 	"github.com/fencelock/fencelock/s3"
 )
 
-// Package cas runs the whole suite for the driver, on a simulated clock.
-func TestConformance(t *testing.T) { withBucket(t, conform) }
+func TestConformance(t *testing.T) { onEachServer(t, conform) }
 
 func conform(t *testing.T, b bucket) {
 	var requests atomic.Int64
@@ -65,7 +64,7 @@ func conform(t *testing.T, b bucket) {
 		TTL:      3 * time.Second,
 		Unfair:   true,
 		Features: locktest.MinHold | locktest.Holder,
-		Scope:    locktest.ScopeCore,
+		Scope:    testcas.Scope(),
 	})
 }
 
@@ -73,7 +72,7 @@ func TestTorture(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		testcas.Torture(t, time.Second, 60, func(n *testcas.Network, opts ...fencelock.Option) (*cas.Locker, error) {
 			return s3.New(newClient(b.addr, n.Transport(newTransport(t))), b.name, dir, opts...)
 		})

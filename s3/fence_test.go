@@ -43,13 +43,13 @@ func holdsBack(method, part string, between func()) interceptor {
 }
 
 func TestFenceConformance(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		locktest.RunFence(t, func(testing.TB) fencelock.Fence { return b.fence(nil) })
 	})
 }
 
 func TestValues(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		ctx, f := t.Context(), b.fence(nil)
 		_, err := f.Get(ctx, "a")
 		require.ErrorIs(t, err, fs.ErrNotExist)
@@ -91,7 +91,7 @@ func TestRequestsAndFormatOfTheFence(t *testing.T) {
 }
 
 func TestWriteHeldBackAfterItsCheckIsRefused(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		ctx, successor := t.Context(), b.fence(nil)
 		require.NoError(t, successor.Put(ctx, "a", 1, []byte("old")))
 		overtakenBy := func(token fencelock.Token) *s3.Fence {
@@ -132,7 +132,7 @@ func TestWriteThatTheSDKRepeatsTakesEffectOnce(t *testing.T) {
 }
 
 func TestMultipartUpload(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		f, parts := b.fence(nil), []string{strings.Repeat("x", 5<<20), "end"}
 		require.NoError(t, f.Upload(t.Context(), "a", 1, func(ctx context.Context, key string) error {
 			began, err := b.admin.CreateMultipartUpload(ctx, &awss3.CreateMultipartUploadInput{Bucket: &b.name, Key: &key})
@@ -171,7 +171,7 @@ func TestFailedUploadKeepsTheValue(t *testing.T) {
 }
 
 func TestPruneDeletesOnlyWhatCannotBeTheValue(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		ctx, f := t.Context(), b.fence(nil)
 		require.NoError(t, b.uploads("not ours")(ctx, uploadsOfA+"notes"))
 		for _, text := range []string{"first", "second"} {
@@ -243,7 +243,7 @@ func (d data) Write(ctx context.Context, t fencelock.Token, text string) error {
 }
 
 func TestStoppedAndKilledWritersLoseNoUpdate(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		const updates = 20
 		d, err := openData(b.addr+"/"+b.name, newTransport(t))
 		require.NoError(t, err)

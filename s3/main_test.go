@@ -56,7 +56,7 @@ func newClient(addr string, transport http.RoundTripper) *awss3.Client {
 		Region:       "us-east-1",
 		HTTPClient:   &http.Client{Transport: transport},
 		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
-			return aws.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
+			return aws.Credentials{AccessKeyID: testserver.S3Key, SecretAccessKey: testserver.S3Key}, nil
 		}),
 		Retryer: retry.NewStandard(func(o *retry.StandardOptions) {
 			o.RateLimiter = ratelimit.None
@@ -91,10 +91,20 @@ func fakeBucket(t *testing.T) bucket {
 	return newBucket(t, server.Listener.Addr().String())
 }
 
-// withBucket runs f as a parallel test, with a bucket of its own.
-func withBucket(t *testing.T, f func(t *testing.T, b bucket)) {
+// onEachServer runs f on gofakes3 and, without -short, on SeaweedFS.
+func onEachServer(t *testing.T, f func(t *testing.T, b bucket)) {
 	t.Parallel()
-	f(t, fakeBucket(t))
+	t.Run("gofakes3", func(t *testing.T) {
+		t.Parallel()
+		f(t, fakeBucket(t))
+	})
+	t.Run("SeaweedFS", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("long: make test-long runs it")
+		}
+		t.Parallel()
+		f(t, newBucket(t, testserver.SharedSeaweedFS(t).Addr()))
+	})
 }
 
 // interceptor sees each request of a client, and may pass it on to the server.

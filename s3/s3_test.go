@@ -79,7 +79,7 @@ func TestRequestsOfALock(t *testing.T) {
 }
 
 func TestWritesThatTheSDKRepeatsSucceed(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		l := b.open(losesReplies("/", func() {}))
 		first := testlock.Try(t, l, b.known("a"))
 		testlock.Release(t, first)
@@ -88,7 +88,7 @@ func TestWritesThatTheSDKRepeatsSucceed(t *testing.T) {
 }
 
 func TestSingleTryFollowsACrashedHolder(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		var crashed atomic.Bool
 		lock := testlock.Acquire(t, b.open(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
 			if crashed.Load() {
@@ -212,7 +212,7 @@ func TestObjectsOfOthersAreLeftAlone(t *testing.T) {
 }
 
 func TestAnyNameWorks(t *testing.T) {
-	withBucket(t, func(t *testing.T, b bucket) {
+	onEachServer(t, func(t *testing.T, b bucket) {
 		l, fence := b.open(nil), b.fence(nil)
 		var running sync.WaitGroup
 		for _, name := range []string{"a", "A", "a/head", "../check", "\xff\x00", strings.Repeat("x", 253), strings.Repeat("x", 8<<10)} {

@@ -1,0 +1,71 @@
+package testserver
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+// S3Key is both the access key and the secret of a SeaweedFS.
+const S3Key = "test"
+
+// SeaweedFS is an S3 server.
+type SeaweedFS struct {
+	*Process
+	addr string
+}
+
+// SharedSeaweedFS returns the S3 server that all tests of this binary share. Use a bucket or a
+// prefix of your own.
+func SharedSeaweedFS(tb testing.TB) *SeaweedFS {
+	tb.Helper()
+	path := Binary(tb, "install seaweedfs from conda-forge, and add it to PATH", "weed")
+	s := share(tb, func(dir string) (*SeaweedFS, error) { return startSeaweedFS(path, dir) })
+	return &SeaweedFS{s.lend(tb, "a proxy"), s.addr}
+}
+
+// Addr returns host:port of the S3 interface, which speaks plain HTTP.
+func (s *SeaweedFS) Addr() string { return s.addr }
+
+func startSeaweedFS(path, dir string) (*SeaweedFS, error) {
+	users := fmt.Sprintf(`{"identities": [{"name": %[1]q, "credentials": [{"accessKey": %[1]q, "secretKey": %[1]q}],
+		"actions": ["Admin", "Read", "Write", "List"]}]}`, S3Key)
+	if err := os.WriteFile(filepath.Join(dir, "s3.json"), []byte(users), 0o600); err != nil {
+		return nil, err
+	}
+	// Without -ip it would listen on the machine's outer address.
+	args := []string{
+		"server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none",
+		"-s3", "-s3.port.iceberg=0", "-s3.config=s3.json", "-filer.localSocket=" + dir + "/f.sock", "-s3.localSocket=" + dir + "/s.sock",
+		"-master.volumeSizeLimitMB=64", "-volume.max=500", "-volume.preStopSeconds=0",
+	}
+	s := new(SeaweedFS)
+	for _, flag := range []string{
+		"master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc", "s3.port.grpc", "s3.port",
+	} {
+		port, err := nextPort()
+		if err != nil {
+			return nil, err
+		}
+		args, s.addr = append(args, fmt.Sprintf("-%s=%d", flag, port)), loopback(port) // the last one is for clients
+	}
+	var err error
+	s.Process, err = start(Command{Path: path, Args: args, Dir: dir, Ready: s.ready})
+	return s, err
+}
+
+func (s *SeaweedFS) ready(int) error {
+	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := client.Get("http://" + s.addr + "/healthz")
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("/healthz: %s", resp.Status)
+	}
+	return nil
+}
