@@ -34,7 +34,6 @@ func TestMain(m *testing.M) {
 	})
 	// Most tests wait for a server, so more of them can run at a time than there are processors.
 	_ = flag.Set("test.parallel", "12")
-	registerWorkers()
 	testserver.Main(m)
 }
 

@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/fencelock/fencelock"
 )
@@ -22,29 +19,6 @@ func BenchmarkSolo(b *testing.B) {
 				cycle(b, l, "x")
 			}
 		})
-	}
-}
-
-// BenchmarkFloor is what the same costs without tokens: SET NX PX at all nodes
-// at once, then a script that compares and deletes, each waiting for all.
-func BenchmarkFloor(b *testing.B) {
-	nodes := clients(b, start(b, 5).addrs()...)
-	script := redis.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`)
-	all := func(f func(redis.UniversalClient) error) {
-		errs := make(chan error, len(nodes))
-		for _, c := range nodes {
-			go func() { errs <- f(c) }()
-		}
-		for range nodes {
-			if err := <-errs; err != nil {
-				b.Fatal(err)
-			}
-		}
-	}
-	ctx := context.Background()
-	for b.Loop() {
-		all(func(c redis.UniversalClient) error { return c.SetNX(ctx, "x", "me", 30*time.Second).Err() })
-		all(func(c redis.UniversalClient) error { return script.Run(ctx, c, []string{"x"}, "me").Err() })
 	}
 }
 

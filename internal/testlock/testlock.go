@@ -101,6 +101,15 @@ func Cycle(t testing.TB, l fencelock.Locker, name string, opts ...fencelock.Opti
 	return lock.Token()
 }
 
+// Once acquires and releases name.
+func Once(ctx context.Context, l fencelock.Locker, name string) error {
+	lock, err := l.Acquire(ctx, name)
+	if err != nil {
+		return err
+	}
+	return lock.Release(ctx)
+}
+
 // Lost waits until the holder of lock is told that it is lost, at most for
 // within, and returns how.
 func Lost(t testing.TB, lock fencelock.Lock, within time.Duration) *fencelock.LostError {
