@@ -23,18 +23,7 @@ type driver struct {
 var (
 	_ lease.Keeper    = (*driver)(nil)
 	_ lease.Inspector = (*driver)(nil)
-	_ lease.Waker     = wakingDriver{}
 )
-
-type wakingDriver struct {
-	*driver
-	watcher Watcher
-}
-
-// Wake implements lease.Waker.
-func (d wakingDriver) Wake(ctx context.Context, key string) (<-chan struct{}, error) {
-	return d.watcher.Watch(ctx, SafeName(key))
-}
 
 // Status implements lease.Inspector.
 func (d *driver) Status(ctx context.Context, key string) (fencelock.Status, error) {
