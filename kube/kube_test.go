@@ -174,6 +174,22 @@ func TestHolderInTheSpecCounts(t *testing.T) {
 	require.Greater(t, testlock.Try(t, l, "a").Token(), lock.Token())
 }
 
+func TestRepeatedReleaseSucceedsAfterClientGoHasTakenTheLease(t *testing.T) {
+	t.Parallel()
+	s := newSpace(t)
+	var patches atomic.Int64
+	lock := testlock.Acquire(t, s.open(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		resp, err := server.RoundTrip(req)
+		if err != nil || req.Method != http.MethodPatch || patches.Add(1) != 2 {
+			return resp, err
+		}
+		resp.Body.Close()
+		s.Must("PATCH", s.leases()+"/a", `{"spec":{"holderIdentity":"old-pod","leaseDurationSeconds":600}}`)
+		return reply(http.StatusConflict, "") // what a repetition of the request gets
+	}), s.known("a"), fencelock.TTL(time.Hour))
+	testlock.Release(t, lock)
+}
+
 func TestDamagedLeaseIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	s := newSpace(t)

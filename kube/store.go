@@ -78,7 +78,10 @@ func recordOf(lease object[leaseSpec]) (rec casrecord.Record, err error) {
 	case holder != "" && ttl <= 0:
 		return rec, fmt.Errorf("%w: %q holds it without a leaseDurationSeconds", casrecord.ErrInvalid, holder)
 	}
-	return casrecord.Record{Owner: holder, Holder: holder, TTL: ttl, Last: rec.Last, Cut: rec.Last}, nil
+	if rec.Owner != "" && !rec.Kept { // its grant has ended without a release
+		rec.Cut = rec.Last
+	}
+	return casrecord.Record{Owner: holder, Holder: holder, TTL: ttl, Last: rec.Last, Cut: rec.Cut}, nil
 }
 
 func identity(rec casrecord.Record) string {
