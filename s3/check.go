@@ -16,12 +16,16 @@ const (
 	wrongETag = `"00000000000000000000000000000000"`
 
 	maxRounds = 50 // of a loop that ends unless others write at the same time
+
+	// maxRefusals is how often a write with a true condition may fail in the check. A server may
+	// refuse one because it has met another.
+	maxRefusals = 8
 )
 
 var errIgnored = errors.New("the server ignores the conditions of writes, so it can neither lock nor fence")
 
-// checkOnce returns nil if the server honours conditional writes. It remembers the verdict, but not
-// a failure to reach one.
+// checkOnce returns nil if the server honours conditional writes. It remembers success and an ignored
+// condition. Any other failure may pass, so the next call checks again.
 func (f *folder) checkOnce(ctx context.Context) error {
 	select {
 	case f.checking <- struct{}{}:
@@ -58,7 +62,32 @@ func (f *folder) check(ctx context.Context) error {
 			return fmt.Errorf("%s: %w: %w: it has accepted %s", f.url(""), cas.ErrDenied, errIgnored, p.what)
 		}
 	}
-	return nil
+	return f.checkTrueCondition(ctx)
+}
+
+// checkTrueCondition returns nil if a write with the right ETag succeeds. Otherwise every write
+// would look like a conflict, and Acquire would never return.
+//
+// Other processes do the same at the same time. The bytes never change, but on an encrypted bucket
+// the ETag may. A refusal is then correct, and the new ETag shows that such a write has succeeded.
+func (f *folder) checkTrueCondition(ctx context.Context) error {
+	var tried string
+	for round := range maxRefusals {
+		s, err := f.get(ctx, checkPath)
+		if err != nil || tried != "" && s.Version != "" && s.Version != tried {
+			return err
+		}
+		tried = s.Version // if the object is missing, we create it again
+		accepted, err := f.accepts(ctx, checkPath, tried)
+		if err != nil || accepted && tried != "" {
+			return err
+		}
+		if err = pause(ctx, round); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%s: %w: it refuses a write whose condition is true, so it can neither lock nor fence",
+		f.url(checkPath), cas.ErrDenied)
 }
 
 // accepts reports whether the server carries out a conditional write. A race says nothing about the

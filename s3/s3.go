@@ -6,7 +6,7 @@
 // use of a name waits for up to two seconds, one object stays for each name, and waiters poll.
 //
 // Some servers accept the conditions of a write and ignore them. So before its first write, each
-// Locker and Fence tests the server with three or four requests, and refuses one that fails. This
+// Locker and Fence tests the server with five or six requests, and refuses one that fails. This
 // cannot prove that the conditions are atomic. All processes must use one bucket, never a replica.
 //
 // The package is tested against gofakes3. It has not run against Amazon S3 itself.

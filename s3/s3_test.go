@@ -67,9 +67,9 @@ func TestRequestsOfALock(t *testing.T) {
 		}
 	}))
 	testlock.Cycle(t, l, b.known("a"))
-	require.Equal(t, "GET PUT PUT PUT PUT PUT PUT", requests.take(), "with the first check of the bucket")
+	require.Equal(t, "GET PUT PUT PUT PUT GET PUT PUT PUT", requests.take(), "with the first check of the bucket")
 	testlock.Cycle(t, b.open(requests.record), "a")
-	require.Equal(t, "GET PUT PUT PUT PUT PUT", requests.take(), "with the check of another Locker")
+	require.Equal(t, "GET PUT PUT PUT GET PUT PUT PUT", requests.take(), "with the check of another Locker")
 	testlock.Cycle(t, l, "a")
 	require.Equal(t, "GET PUT PUT", requests.take())
 	require.Equal(t, []string{dir + "check", dir + "locks/a"}, b.keys(""))
@@ -133,6 +133,47 @@ func TestServerThatIgnoresAConditionIsRefused(t *testing.T) {
 		require.ErrorContains(t, err, "it has accepted "+accepted)
 		require.Empty(t, append(b.keys(dir+"locks/"), b.keys(dir+"fences/")...))
 	}
+}
+
+func TestServerThatRefusesTrueConditionsIsReported(t *testing.T) {
+	t.Parallel()
+	for _, refused := range []string{"If-Match", "Content-Type"} { // every write has the latter
+		b := fakeBucket(t)
+		obstinate := func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+			if writes(req, "/") && req.Header.Get(refused) != "" {
+				return refuse(req, http.StatusPreconditionFailed, "PreconditionFailed")
+			}
+			return server.RoundTrip(req)
+		}
+		require.ErrorContains(t, b.fence(obstinate).Admit(t.Context(), "a", 1), "condition is true")
+		_, err := b.open(obstinate).Acquire(testlock.Long(t), b.known("a"))
+		require.ErrorContains(t, err, "condition is true")
+		require.ErrorIs(t, err, cas.ErrDenied)
+	}
+}
+
+// With some kinds of encryption, each write has a new ETag even if the bytes are the same.
+func TestCheckPassesWhileOthersChangeItsObject(t *testing.T) {
+	t.Parallel()
+	b, others := fakeBucket(t), ""
+	require.NoError(t, b.fence(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		if writes(req, "check") {
+			others += "x"
+			require.NoError(t, b.uploads(others)(t.Context(), dir+"check"))
+		}
+		return server.RoundTrip(req)
+	}).Admit(t.Context(), "a", 1))
+}
+
+func TestManyCheckAtOnce(t *testing.T) {
+	onEachServer(t, func(t *testing.T, b bucket) {
+		var running sync.WaitGroup
+		for _, name := range strings.Split("abcdefgh", "") {
+			fence := b.fence(nil)
+			running.Go(func() { assert.NoError(t, fence.Admit(t.Context(), name, 1)) })
+		}
+		running.Wait()
+	})
 }
 
 func TestRaceDoesNotPassTheCheck(t *testing.T) {
