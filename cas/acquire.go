@@ -21,12 +21,14 @@ const (
 	maxLostRaces = 3
 )
 
+var errFirstUse = errors.New("the first use of a name takes up to two seconds")
+
 // Try implements lease.Driver. Its errors need not be marked as definite, because Undo sends
 // nothing unless a granting write was sent.
 func (d *driver) Try(ctx context.Context, r lease.Request) (lease.Grant, error) {
 	g, err := d.try(ctx, r)
 	if errors.Is(err, ErrThrottled) || errors.Is(err, errBusy) {
-		err = lease.Temporary(err)
+		err = lease.Temporary(lease.Delay{Cause: err})
 	}
 	return g, err
 }
@@ -52,13 +54,16 @@ func (d *driver) try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 		case found.heldFor > 0 || lostRaces == maxLostRaces:
 			return lease.Grant{}, &fencelock.HeldError{Holder: found.Holder, For: found.heldFor}
 		case found.version == "":
-			if _, err = d.write(ctx, r.Key, casrecord.Record{}, ""); err != nil && !errors.Is(err, ErrConflict) {
+			if _, err = d.write(ctx, r.Key, casrecord.Record{}, ""); err != nil {
+				err = pauseAfterConflict(ctx, &pauses, err)
+			}
+			if err != nil {
 				return lease.Grant{}, err
 			}
 			continue
 		case found.tooNewFor > 0:
-			if err = backoff.Sleep(ctx, found.tooNewFor); err != nil {
-				return lease.Grant{}, err
+			if backoff.Sleep(ctx, found.tooNewFor) != nil {
+				return lease.Grant{}, lease.Delay{Cause: errFirstUse}
 			}
 			continue
 		}

@@ -26,6 +26,14 @@ const maxExpiredGrants = 5
 
 var errGrantExpired = errors.New("the lock expired before the server's reply arrived; the TTL may be too short for this server")
 
+// Delay is an error of Try that says why a server that answers has neither granted nor refused the
+// lock. It may be marked by Temporary, or be returned when ctx ends. If a wait ends before the next
+// answer, its error wraps Cause.
+type Delay struct{ Cause error }
+
+func (d Delay) Error() string { return d.Cause.Error() }
+func (d Delay) Unwrap() error { return d.Cause }
+
 // errorOfLostAttempt is what the caller gets if a grant had expired when it arrived (err is nil), or if the driver has returned
 // ErrLost. It does not match ErrLost, because the caller never had the lock.
 func errorOfLostAttempt(err error) error {
@@ -53,7 +61,7 @@ func (l *Locker) acquireInline(ctx context.Context, e *entry, w *waiter) (decide
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w.listed && ctx.Err() != nil {
-		e.finishLocked(w, nil, waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now())))
+		e.finishLocked(w, nil, waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()), e.delay))
 	}
 	decided = !w.listed
 	if !decided {
@@ -134,6 +142,9 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 	now := time.Now()
 	if gotGrant && !queue {
 		l.latency = now.Sub(began)
+	}
+	if delay, ok := errors.AsType[Delay](err); ok || err == nil || ctx.Err() == nil {
+		e.delay = delay.Cause
 	}
 	l.queueFirst = l.queuer != nil && (e.heldElsewhere || errors.Is(err, fencelock.ErrHeld))
 	expired := err == nil && !deadline(g).After(now) || errors.Is(err, fencelock.ErrLost)

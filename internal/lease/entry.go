@@ -39,6 +39,7 @@ type entry struct {
 	heldBy        string    // the option Holder of that lease, or "" if unknown
 	lastHeldHere  time.Time // when this process last released or lost the lock
 	expiredGrants int       // how many grants have expired or been lost before they arrived, since the last good one
+	delay         error     // the Cause if the last answer was a Delay
 
 	// For stepback.go.
 	justReleased bool      // this process has released the lock, and has made no attempt since

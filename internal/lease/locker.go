@@ -166,7 +166,7 @@ var errLostUnseen = errors.New("the lock was lost before its waiter woke up")
 // waitOnce returns nil if w has a lock, errLostUnseen if w must wait again, and otherwise the error for the caller.
 func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 	if ctx.Err() != nil {
-		return waitError(ctx, w, w.wasHeld, &fencelock.HeldError{Name: name})
+		return waitError(ctx, w, w.wasHeld, &fencelock.HeldError{Name: name}, nil)
 	}
 	l.mu.Lock()
 	if l.closed {
@@ -215,7 +215,7 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w.listed { // there is no result, so ctx has ended
-		err := waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()))
+		err := waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()), e.delay)
 		l.leaveLocked(e, w)
 		return err
 	}
@@ -232,22 +232,25 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 }
 
 // waitError is the error of a waiter whose context has ended. wasHeld says whether somebody is known to have had the lock
-// in the meantime. If not, the server has not answered, and the error must not match ErrHeld. held describes the present
-// holder.
+// in the meantime. If not, the error must not match ErrHeld, and it wraps delay, which may be nil.
+// held describes the present holder.
 // waitError also notes in w whether the caller has given up.
-func waitError(ctx context.Context, w *waiter, wasHeld bool, held *fencelock.HeldError) error {
+func waitError(ctx context.Context, w *waiter, wasHeld bool, held *fencelock.HeldError, delay error) error {
 	cause := ctx.Err()
 	w.abandoned = context.Cause(ctx) != errWaitOver //nolint:errorlint // it is never wrapped
 	if !w.abandoned {
 		if wasHeld {
 			cause = nil
 		} else {
-			cause = fmt.Errorf("the server has not answered within the %v set by Wait: %w", w.settings.Wait, context.DeadlineExceeded)
+			cause = fmt.Errorf("the lock was neither granted nor refused within the %v set by Wait: %w", w.settings.Wait, context.DeadlineExceeded)
 		}
 	}
 	if wasHeld {
 		held.Cause = cause
 		return held
+	}
+	if delay != nil {
+		cause = fmt.Errorf("%w (%w)", cause, delay)
 	}
 	return wrap("acquire", held.Name, cause)
 }
