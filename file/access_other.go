@@ -5,11 +5,10 @@ package file
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 )
 
 // checkPlatform refuses systems on which the open draft of a paused writer may not be removable.
 func checkPlatform() error { return fmt.Errorf("package file needs Unix: %w", errors.ErrUnsupported) }
 
-func copyAccess(*os.File, fs.FileInfo) error { return checkPlatform() }
+func copyAccess(*os.File, *access) error { return checkPlatform() }

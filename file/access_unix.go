@@ -11,16 +11,20 @@ import (
 
 func checkPlatform() error { return nil }
 
-// copyAccess gives f the mode, group and owner of old. Only root may give a file away, so the owner
-// can change. The group may change only if that gives nobody more or less access.
-func copyAccess(f *os.File, old fs.FileInfo) error {
-	mode, ids := old.Mode(), old.Sys().(*syscall.Stat_t)
+// copyAccess gives f the mode, ACL, group and owner of old. Only root may give a file away, so the
+// owner can change. The group may change only if that gives nobody more or less access.
+func copyAccess(f *os.File, old *access) error {
+	mode, ids := old.info.Mode(), old.info.Sys().(*syscall.Stat_t)
 	if f.Chown(int(ids.Uid), int(ids.Gid)) != nil {
 		mode &^= fs.ModeSetuid | fs.ModeSetgid // they would grant our rights instead of the owner's
-		groupMatters := mode>>3&0o7 != mode&0o7
+		groupMatters := mode>>3&0o7 != mode&0o7 || old.acl != nil
 		if err := f.Chown(-1, int(ids.Gid)); err != nil && groupMatters {
 			return fmt.Errorf("the file cannot keep its group %d: %w", ids.Gid, err)
 		}
+	}
+	// With an ACL, the group bits of the mode are its mask. So the ACL must be right before they are.
+	if err := setACL(f, old.acl); err != nil {
+		return err
 	}
 	return f.Chmod(mode)
 }

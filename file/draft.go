@@ -19,7 +19,7 @@ type draft struct {
 	path  string // of the fenced file
 	dir   string // of its fence, with a final slash
 	token fencelock.Token
-	old   fs.FileInfo // nil if the fenced file does not exist yet
+	old   *access // nil if the fenced file does not exist yet
 }
 
 // newDraft creates the marker for t, and an empty draft.

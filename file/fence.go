@@ -41,8 +41,9 @@ func (Fence) Admit(ctx context.Context, path string, t fencelock.Token) error {
 // the error says that only the last sync has failed. A failed write to w makes Replace fail even if
 // write ignores it.
 //
-// The file keeps its mode and group, and its owner if the process may set it. It does not keep
-// ACLs, extended attributes or other hard links. A new file gets the mode 0666 less the umask.
+// The file keeps its mode and group, and its owner if the process may set it. On Linux, it keeps
+// its POSIX ACL. It loses other ACLs, extended attributes and other hard links. A new file gets the
+// mode 0666 less the umask.
 func (f Fence) Replace(ctx context.Context, path string, t fencelock.Token, write func(w io.Writer) error) error {
 	if write == nil {
 		return fmt.Errorf("fencelock: fence %q: the function that writes is nil", path)
@@ -102,8 +103,14 @@ func (d *draft) fill(write func(io.Writer) error) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
+// access says who may use a file.
+type access struct {
+	info fs.FileInfo
+	acl  []byte // nil if there is none
+}
+
 // inspect describes the file at path. It returns nil if there is none yet.
-func inspect(path string) (fs.FileInfo, error) {
+func inspect(path string) (*access, error) {
 	if _, base := filepath.Split(path); base == "" {
 		return nil, errors.New("the path does not name a file")
 	}
@@ -118,7 +125,8 @@ func inspect(path string) (fs.FileInfo, error) {
 	case !info.Mode().IsRegular():
 		return nil, errors.New("it is not a regular file")
 	}
-	return info, nil
+	acl, err := readACL(path)
+	return &access{info, acl}, err
 }
 
 // parent returns the directory that contains path. filepath.Dir would drop "link/..", which the

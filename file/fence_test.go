@@ -120,6 +120,15 @@ func TestFailedWriteKeepsTheFile(t *testing.T) {
 	require.Equal(t, []string{"1"}, entries(t, path))
 }
 
+func TestFailedRenameIsReportedAndLeavesNoDraft(t *testing.T) {
+	path := newPath(t)
+	blocked := file.HeldBack(func() { require.NoError(t, os.Mkdir(path, 0o777)) })
+	err := blocked.Replace(t.Context(), path, 1, text("new"))
+	require.ErrorContains(t, err, "rename ")
+	require.NotErrorIs(t, err, fencelock.ErrStale)
+	require.Equal(t, []string{"1"}, entries(t, path))
+}
+
 func TestBadPathsAreRefused(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
