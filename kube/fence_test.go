@@ -78,6 +78,27 @@ func TestUpdateHeldBackAfterItsStampIsRefused(t *testing.T) {
 	require.Equal(t, map[string]string{"team": "shop", tokenKey: "3"}, s.get(plan).GetAnnotations())
 }
 
+func TestConditionalPatchAndDeleteAreFenced(t *testing.T) {
+	t.Parallel()
+	for method, body := range map[string]string{
+		"PATCH":  `{"metadata":{"resourceVersion":%q},"data":{"by":"a holder"}}`,
+		"DELETE": `{"preconditions":{"resourceVersion":%q}}`,
+	} {
+		s, plan := newFenceSpace(t)
+		late := s.get(plan)
+		require.NoError(t, kube.Stamp(late, 1))
+		require.NoError(t, s.fence(nil).Admit(t.Context(), "plan", 2))
+		code, text := s.Do(method, plan, fmt.Sprintf(body, late.GetResourceVersion()))
+		require.Equal(t, http.StatusConflict, code, text)
+
+		current := s.get(plan)
+		require.Equal(t, "nobody", current.Data["by"])
+		require.ErrorIs(t, kube.Stamp(current, 1), fencelock.ErrStale)
+		require.NoError(t, kube.Stamp(current, 2))
+		s.Must(method, plan, fmt.Sprintf(body, current.GetResourceVersion()))
+	}
+}
+
 func TestAdmitHeldBackAfterItsCheckDoesNotLowerTheToken(t *testing.T) {
 	t.Parallel()
 	s, plan := newFenceSpace(t)
@@ -160,6 +181,7 @@ func TestFenceRefusesBadInput(t *testing.T) {
 	}
 	require.ErrorContains(t, fence.Admit(t.Context(), "plan?x", 1), `configmaps "plan?x" not found`)
 	require.ErrorContains(t, kube.Stamp(nil, 1), "nil")
+	require.NotPanics(t, func() { require.ErrorContains(t, kube.Stamp((*object)(nil), 1), "nil") })
 	require.ErrorContains(t, kube.Stamp(new(object), 1), "no resourceVersion")
 	require.ErrorContains(t, kube.Stamp(s.get(plan), 0), "tokens are positive")
 
