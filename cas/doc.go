@@ -7,11 +7,13 @@
 // The promises of package fencelock hold, with these differences:
 //
 //   - The first use of a name waits for up to two seconds, even in TryAcquire. A context or a Wait
-//     that ends sooner fails, but the next call does not start over.
+//     that ends sooner fails. The next call of that Locker does not start over. One in a new
+//     process does if it has [LocalExpiry], or if the store gives no [Snapshot.Written].
 //   - One holder at a time also requires that the clocks of the store's servers agree within a
 //     second; but see [LocalExpiry].
 //   - Tokens are microseconds of the store's clock. They can fall only if a record is lost while
-//     its last token is ahead of that clock: because the clock went back, or after MinToken.
+//     its last token is ahead of that clock: because the clock went back, after MinToken, or
+//     above about 3,900 grants a second on one name.
 //   - One small record stays for each name, and Release rewrites it instead of deleting it.
 //   - There is no queue and no fairness. Waiters poll, by default with Backoff(100ms, 2s).
 //   - Shared is refused. Status does not know Since and Waiters, and its For is an upper bound.

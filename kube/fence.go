@@ -33,8 +33,8 @@ var collectionPath = regexp.MustCompile(`^/(api|apis/[a-z0-9][-a-z0-9.]*)/[a-z0-
 //
 // Call Admit once, and [Stamp] before every update. Each object keeps its greatest token in the
 // annotation fencelock.github.io/token. So creating an object is not fenced, and deleting it
-// deletes its fence. A patch or apply without a resourceVersion is not fenced either; see
-// docs/kubernetes.md.
+// deletes its fence. A patch or apply without a resourceVersion is not fenced either, and whatever
+// restores old annotations lowers the token; see the admission policy in docs/kubernetes.md.
 type Fence struct{ objects collection }
 
 var _ fencelock.Fence = (*Fence)(nil)

@@ -6,8 +6,9 @@
 // the Lease. The Role needs the verbs get, create, patch and watch on leases.
 //
 // A Lease is named cas.SafeName(prefix + name). With fencelock.Prefix("") and the name of an
-// existing Lease, the Locker competes safely with client-go's leaderelection, so a service can
-// change over in a rolling update. See docs/kubernetes.md.
+// existing Lease, the Locker competes with client-go's leaderelection, so a service can change over
+// in a rolling update. Turn ReleaseOnCancel off first: with it, an old leader whose requests hang
+// can outlast its lease and free that of its successor. See docs/kubernetes.md.
 package kube
 
 import (

@@ -26,7 +26,8 @@ const maxValue = 64 << 10
 //
 // After an error, a write may or may not have taken effect. That holds even for ErrStale: the SDK
 // may have repeated a write that had succeeded before the greater token came. But no write takes
-// effect after a later write, or the Admit of a greater token, has returned nil.
+// effect after a call with a greater token has returned nil. Nor does it after a later write with
+// the same token has returned nil, provided that the calls with that token do not overlap.
 type Fence struct{ folder *folder }
 
 var _ fencelock.Fence = (*Fence)(nil)

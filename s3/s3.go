@@ -9,8 +9,9 @@
 // Locker and Fence tests the server with five or six requests, and refuses one that fails. This
 // cannot prove that the conditions are atomic. All processes must use one bucket, never a replica.
 //
-// The package is tested against gofakes3. It has not run against Amazon S3 itself.
-// See docs/s3.md for the IAM actions, the costs, and the objects in the bucket.
+// The package is tested against gofakes3, and by make test-long also against SeaweedFS 4.18. It has
+// not run against Amazon S3 itself. See docs/s3.md for the IAM actions, the costs, and the objects
+// in the bucket.
 package s3
 
 import (
