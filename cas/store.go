@@ -47,8 +47,8 @@ type Watcher interface {
 
 	// Watch returns a channel that receives something after the record has changed. It needs a
 	// buffer of one, and sends must not block. The watch lasts until ctx ends; close the channel if
-	// it breaks before. A wake-up that is missed or needless costs only time, and so does a call that
-	// hangs: waiters go on polling.
+	// it breaks before. A wake-up that is missed or needless costs only time, and so does a call
+	// that hangs: waiters go on polling.
 	Watch(ctx context.Context, key string) (<-chan struct{}, error)
 }
 

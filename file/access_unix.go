@@ -22,7 +22,7 @@ func copyAccess(f *os.File, old *access) error {
 			return fmt.Errorf("the file cannot keep its group %d: %w", ids.Gid, err)
 		}
 	}
-	// With an ACL, the group bits of the mode are its mask. So the ACL must be right before they are.
+	// With an ACL, the group bits of the mode are its mask, so the ACL has to come first.
 	if err := setACL(f, old.acl); err != nil {
 		return err
 	}

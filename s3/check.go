@@ -24,8 +24,8 @@ const (
 
 var errIgnored = errors.New("the server ignores the conditions of writes, so it can neither lock nor fence")
 
-// checkOnce returns nil if the server honours conditional writes. It remembers success and an ignored
-// condition. Any other failure may pass, so the next call checks again.
+// checkOnce returns nil if the server honours conditional writes. It remembers success and an
+// ignored condition. Any other failure may pass, so the next call checks again.
 func (f *folder) checkOnce(ctx context.Context) error {
 	select {
 	case f.checking <- struct{}{}:
