@@ -68,8 +68,8 @@ func (f *folder) check(ctx context.Context) error {
 // checkTrueCondition returns nil if a write with the right ETag succeeds. Otherwise every write
 // would look like a conflict, and Acquire would never return.
 //
-// Other processes do the same at the same time. The bytes never change, but on an encrypted bucket
-// the ETag may. A refusal is then correct, and the new ETag shows that such a write has succeeded.
+// A refusal is correct if another process was faster, or if the SDK has repeated our write. Every
+// write has new bytes, so the ETag has changed then, which shows that such a write has succeeded.
 func (f *folder) checkTrueCondition(ctx context.Context) error {
 	var tried string
 	for round := range maxRefusals {
@@ -94,7 +94,7 @@ func (f *folder) checkTrueCondition(ctx context.Context) error {
 // condition, so the write is then repeated.
 func (f *folder) accepts(ctx context.Context, path, etag string) (bool, error) {
 	for round := range maxRounds {
-		_, err := f.putIf(ctx, path, []byte("{}"), etag)
+		_, err := f.putIf(ctx, path, []byte(`{"nonce":"`+rand.Text()+`"}`), etag)
 		switch {
 		case isRefusal(err):
 			return false, nil

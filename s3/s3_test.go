@@ -152,7 +152,6 @@ func TestServerThatRefusesTrueConditionsIsReported(t *testing.T) {
 	}
 }
 
-// With some kinds of encryption, each write has a new ETag even if the bytes are the same.
 func TestCheckPassesWhileOthersChangeItsObject(t *testing.T) {
 	t.Parallel()
 	b, others := fakeBucket(t), ""
