@@ -51,12 +51,12 @@ func TestFileKeepsItsACL(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	share(t, path, accessACL, uint32(os.Getuid()))
 	acl, mode := aclOf(t, path), stat(t, path).Mode()
-	require.NoError(t, fence.Replace(t.Context(), path, 1, text("secret")))
+	require.NoError(t, files.Replace(t.Context(), path, 1, text("secret")))
 	require.Equal(t, acl, aclOf(t, path))
 	require.Equal(t, mode, stat(t, path).Mode())
 
-	overtaken := func(io.Writer) error { return fence.Admit(t.Context(), path, 2) }
-	require.ErrorIs(t, fence.Replace(t.Context(), path, 1, overtaken), fencelock.ErrStale)
+	overtaken := func(io.Writer) error { return files.Admit(t.Context(), path, 2) }
+	require.ErrorIs(t, files.Replace(t.Context(), path, 1, overtaken), fencelock.ErrStale)
 }
 
 func TestOnlyANewFileInheritsTheDefaultACL(t *testing.T) {
@@ -66,10 +66,10 @@ func TestOnlyANewFileInheritsTheDefaultACL(t *testing.T) {
 	for _, dir := range []string{filepath.Dir(path), path + ".fence", path + "2.fence"} {
 		share(t, dir, defaultACL, uint32(os.Getuid()))
 	}
-	require.NoError(t, fence.Replace(t.Context(), path, 1, text("secret")))
+	require.NoError(t, files.Replace(t.Context(), path, 1, text("secret")))
 	require.Nil(t, aclOf(t, path))
 	require.Equal(t, fs.FileMode(0o640), stat(t, path).Mode())
 
-	require.NoError(t, fence.Replace(t.Context(), path+"2", 1, text("new")))
+	require.NoError(t, files.Replace(t.Context(), path+"2", 1, text("new")))
 	require.NotNil(t, aclOf(t, path+"2"))
 }

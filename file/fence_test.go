@@ -18,7 +18,7 @@ import (
 	"github.com/fencelock/fencelock/locktest"
 )
 
-var fence file.Fence
+var files file.Fence
 
 func newPath(t *testing.T) string { return filepath.Join(t.TempDir(), "report") }
 
@@ -55,7 +55,7 @@ func entries(t *testing.T, path string) []string {
 type inDir string
 
 func (d inDir) Admit(ctx context.Context, name string, t fencelock.Token) error {
-	err := fence.Admit(ctx, filepath.Join(string(d), url.PathEscape(name)), t)
+	err := files.Admit(ctx, filepath.Join(string(d), url.PathEscape(name)), t)
 	if stale, ok := errors.AsType[*fencelock.StaleError](err); ok {
 		stale.Name, _ = url.PathUnescape(filepath.Base(stale.Name))
 	}
@@ -70,12 +70,12 @@ func TestConformance(t *testing.T) {
 
 func TestReplaceRefusesLowerTokens(t *testing.T) {
 	path := newPath(t)
-	require.NoError(t, fence.Replace(t.Context(), path, 9, text("nine")))
-	require.NoError(t, fence.Replace(t.Context(), path, 10, text("ten")))
-	err := fence.Replace(t.Context(), path, 9, func(io.Writer) error { panic("called for a stale token") })
+	require.NoError(t, files.Replace(t.Context(), path, 9, text("nine")))
+	require.NoError(t, files.Replace(t.Context(), path, 10, text("ten")))
+	err := files.Replace(t.Context(), path, 9, func(io.Writer) error { panic("called for a stale token") })
 	require.Equal(t, &fencelock.StaleError{Name: path, Have: 9, Want: 10}, err)
 	require.Equal(t, "ten", read(t, path))
-	require.NoError(t, fence.Replace(t.Context(), path, 10, text("ten again")))
+	require.NoError(t, files.Replace(t.Context(), path, 10, text("ten again")))
 	require.Equal(t, "ten again", read(t, path))
 	require.Equal(t, []string{"10"}, entries(t, path))
 }
@@ -83,8 +83,8 @@ func TestReplaceRefusesLowerTokens(t *testing.T) {
 // The successor runs inside the stale call, so it cannot have waited for it.
 func TestWriteHeldBackAfterItsCheckIsRefused(t *testing.T) {
 	path := newPath(t)
-	require.NoError(t, fence.Replace(t.Context(), path, 1, text("old")))
-	paused := file.HeldBack(func() { require.NoError(t, fence.Admit(t.Context(), path, 2)) })
+	require.NoError(t, files.Replace(t.Context(), path, 1, text("old")))
+	paused := file.HeldBack(func() { require.NoError(t, files.Admit(t.Context(), path, 2)) })
 	err := paused.Replace(t.Context(), path, 1, text("late"))
 	require.Equal(t, &fencelock.StaleError{Name: path, Have: 1, Want: 2}, err)
 	require.Equal(t, "old", read(t, path))
@@ -94,12 +94,12 @@ func TestWriteHeldBackAfterItsCheckIsRefused(t *testing.T) {
 func TestFileKeepsItsMode(t *testing.T) {
 	path, plain := newPath(t), newPath(t)
 	require.NoError(t, os.WriteFile(plain, nil, 0o666))
-	require.NoError(t, fence.Replace(t.Context(), path, 1, text("new")))
+	require.NoError(t, files.Replace(t.Context(), path, 1, text("new")))
 	require.Equal(t, stat(t, plain).Mode(), stat(t, path).Mode(), "a new file obeys the umask")
 
 	for _, mode := range []fs.FileMode{0o600, 0o444, 0o666, 0o755 | fs.ModeSetuid} {
 		require.NoError(t, os.Chmod(path, mode))
-		require.NoError(t, fence.Replace(t.Context(), path, 1, func(w io.Writer) error {
+		require.NoError(t, files.Replace(t.Context(), path, 1, func(w io.Writer) error {
 			draft := filepath.Join(path+".fence", entries(t, path)[1])
 			require.Zero(t, stat(t, draft).Mode()&0o077, "others can open the draft")
 			return text("secret")(w)
@@ -110,12 +110,12 @@ func TestFileKeepsItsMode(t *testing.T) {
 
 func TestFailedWriteKeepsTheFile(t *testing.T) {
 	path := newPath(t)
-	require.NoError(t, fence.Replace(t.Context(), path, 1, text("old")))
-	require.ErrorIs(t, fence.Replace(t.Context(), path, 1, func(io.Writer) error { return io.ErrNoProgress }), io.ErrNoProgress)
-	require.Panics(t, func() { _ = fence.Replace(t.Context(), path, 1, func(io.Writer) error { panic("bug") }) })
-	require.ErrorContains(t, fence.Replace(t.Context(), path, 1, nil), "nil")
+	require.NoError(t, files.Replace(t.Context(), path, 1, text("old")))
+	require.ErrorIs(t, files.Replace(t.Context(), path, 1, func(io.Writer) error { return io.ErrNoProgress }), io.ErrNoProgress)
+	require.Panics(t, func() { _ = files.Replace(t.Context(), path, 1, func(io.Writer) error { panic("bug") }) })
+	require.ErrorContains(t, files.Replace(t.Context(), path, 1, nil), "nil")
 	ctx, cancel := context.WithCancel(t.Context())
-	require.ErrorIs(t, fence.Replace(ctx, path, 1, func(io.Writer) error { cancel(); return nil }), context.Canceled)
+	require.ErrorIs(t, files.Replace(ctx, path, 1, func(io.Writer) error { cancel(); return nil }), context.Canceled)
 	require.Equal(t, "old", read(t, path))
 	require.Equal(t, []string{"1"}, entries(t, path))
 }
@@ -145,8 +145,8 @@ func TestBadPathsAreRefused(t *testing.T) {
 		"a\x00b":                 "invalid argument",
 		strings.Repeat("x", 253): "too long",
 	} {
-		require.ErrorContains(t, fence.Admit(t.Context(), path, 1), want)
-		require.ErrorContains(t, fence.Replace(t.Context(), path, 1, text("new")), want)
+		require.ErrorContains(t, files.Admit(t.Context(), path, 1), want)
+		require.ErrorContains(t, files.Replace(t.Context(), path, 1, text("new")), want)
 	}
 	left, err := filepath.Glob("*")
 	require.NoError(t, err)
@@ -157,17 +157,17 @@ func TestBadPathsAreRefused(t *testing.T) {
 func TestAllPathsOfAFileShareItsFence(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, errors.Join(os.MkdirAll("a/b", 0o777), os.Symlink("a/b", "link")))
-	require.NoError(t, fence.Replace(t.Context(), "link/../report", 2, text("two")))
-	require.ErrorIs(t, fence.Admit(t.Context(), "a/report", 1), fencelock.ErrStale)
+	require.NoError(t, files.Replace(t.Context(), "link/../report", 2, text("two")))
+	require.ErrorIs(t, files.Admit(t.Context(), "a/report", 1), fencelock.ErrStale)
 	require.Equal(t, "two", read(t, "a/report"))
 }
 
 func TestForeignEntryClosesTheFence(t *testing.T) {
 	path := newPath(t)
-	require.NoError(t, fence.Replace(t.Context(), path, 5, text("old")))
+	require.NoError(t, files.Replace(t.Context(), path, 5, text("old")))
 	require.NoError(t, os.WriteFile(path+".fence/.DS_Store", nil, 0o666))
-	require.NoError(t, fence.Admit(t.Context(), path, 5))
+	require.NoError(t, files.Admit(t.Context(), path, 5))
 	require.NoError(t, os.Rename(path+".fence/5", path+".fence/5~"))
-	require.ErrorContains(t, fence.Replace(t.Context(), path, 4, text("stale")), "5~ is not an entry of the fence")
+	require.ErrorContains(t, files.Replace(t.Context(), path, 4, text("stale")), "5~ is not an entry of the fence")
 	require.Equal(t, "old", read(t, path))
 }

@@ -38,20 +38,20 @@ func smallDisk(t *testing.T) string {
 func TestFullDiskKeepsTheFileAndItsToken(t *testing.T) {
 	dir := smallDisk(t)
 	path := filepath.Join(dir, "report")
-	require.NoError(t, fence.Replace(t.Context(), path, 2, text("old")))
+	require.NoError(t, files.Replace(t.Context(), path, 2, text("old")))
 
 	tooMuch := text(strings.Repeat("x", 1<<20))
 	careless := func(w io.Writer) error { _ = tooMuch(w); return nil }
-	require.ErrorIs(t, fence.Replace(t.Context(), path, 2, tooMuch), syscall.ENOSPC)
-	require.ErrorIs(t, fence.Replace(t.Context(), path, 2, careless), syscall.ENOSPC)
+	require.ErrorIs(t, files.Replace(t.Context(), path, 2, tooMuch), syscall.ENOSPC)
+	require.ErrorIs(t, files.Replace(t.Context(), path, 2, careless), syscall.ENOSPC)
 
 	for i := range 16 { // uses up the inodes
 		_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), nil, 0o666)
 	}
 	for failing, err := range map[string]error{
-		"mkdir " + path + "2.fence/:": fence.Replace(t.Context(), path+"2", 1, text("new")),
-		"open " + path + ".fence/3:":  fence.Replace(t.Context(), path, 3, text("new")), // the marker
-		"open " + path + ".fence/2.":  fence.Replace(t.Context(), path, 2, text("new")), // the draft
+		"mkdir " + path + "2.fence/:": files.Replace(t.Context(), path+"2", 1, text("new")),
+		"open " + path + ".fence/3:":  files.Replace(t.Context(), path, 3, text("new")), // the marker
+		"open " + path + ".fence/2.":  files.Replace(t.Context(), path, 2, text("new")), // the draft
 	} {
 		require.ErrorIs(t, err, syscall.ENOSPC)
 		require.ErrorContains(t, err, failing)
@@ -62,6 +62,6 @@ func TestFullDiskKeepsTheFileAndItsToken(t *testing.T) {
 	for _, filler := range []string{"0", "1"} {
 		require.NoError(t, os.Remove(filepath.Join(dir, filler)))
 	}
-	require.ErrorIs(t, fence.Admit(t.Context(), path, 1), fencelock.ErrStale)
-	require.NoError(t, fence.Replace(t.Context(), path, 2, text("new")))
+	require.ErrorIs(t, files.Admit(t.Context(), path, 1), fencelock.ErrStale)
+	require.NoError(t, files.Replace(t.Context(), path, 2, text("new")))
 }

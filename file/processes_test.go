@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 type data string
 
 func (d data) Admit(ctx context.Context, t fencelock.Token) error {
-	return fence.Admit(ctx, string(d), t)
+	return files.Admit(ctx, string(d), t)
 }
 
 func (d data) Read(context.Context) (string, error) {
@@ -73,7 +73,7 @@ func replaceWithLimit(args []string, _ io.Reader, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(out, fence.Replace(context.Background(), args[1], 2, func(w io.Writer) error {
+	_, err = fmt.Fprintln(out, files.Replace(context.Background(), args[1], 2, func(w io.Writer) error {
 		_, _ = io.WriteString(w, strings.Repeat("x", 1<<17))
 		return nil
 	}))
@@ -83,7 +83,7 @@ func replaceWithLimit(args []string, _ io.Reader, out io.Writer) (err error) {
 func TestWriteWithoutRoomKeepsTheFile(t *testing.T) {
 	t.Parallel()
 	path := newPath(t)
-	require.NoError(t, fence.Replace(t.Context(), path, 1, text("old")))
+	require.NoError(t, files.Replace(t.Context(), path, 1, text("old")))
 	require.Contains(t, testserver.StartWorker(t, "limited", "room", path).Line(), syscall.EFBIG.Error())
 	require.Equal(t, "old", read(t, path))
 	require.Equal(t, []string{"2"}, entries(t, path))
@@ -107,7 +107,7 @@ func TestOtherUsers(t *testing.T) {
 	t.Run("RootKeepsTheOwner", func(t *testing.T) {
 		path := prepare(t, 0o755, 0o600)
 		require.NoError(t, os.Chown(path, nobody, nobody))
-		require.NoError(t, fence.Replace(t.Context(), path, 1, text("new")))
+		require.NoError(t, files.Replace(t.Context(), path, 1, text("new")))
 		ids := stat(t, path).Sys().(*syscall.Stat_t)
 		require.EqualValues(t, []uint32{nobody, nobody}, []uint32{ids.Uid, ids.Gid})
 	})
