@@ -46,7 +46,7 @@ type lease struct {
 // Lease. It calls lead with a context that ends with the term.
 type elector func(ctx context.Context, l lease, client *http.Client, lead func(context.Context)) error
 
-func theirs(duration, renewDeadline, retryPeriod time.Duration) elector {
+func theirs(duration, renewDeadline, retryPeriod time.Duration, releaseOnCancel bool) elector {
 	return func(ctx context.Context, l lease, client *http.Client, lead func(context.Context)) error {
 		leases, err := coordinationv1.NewForConfigAndClient(configFor(l.server), client)
 		if err != nil {
@@ -58,7 +58,7 @@ func theirs(duration, renewDeadline, retryPeriod time.Duration) elector {
 				Client:     leases,
 				LockConfig: resourcelock.ResourceLockConfig{Identity: rand.Text()},
 			},
-			LeaseDuration: duration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod, ReleaseOnCancel: true,
+			LeaseDuration: duration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod, ReleaseOnCancel: releaseOnCancel,
 			Callbacks: leaderelection.LeaderCallbacks{OnStartedLeading: lead, OnStoppedLeading: func() {}},
 		})
 		return nil
@@ -90,20 +90,31 @@ func ours(ttl time.Duration) elector {
 type candidate struct {
 	leads   chan context.Context // receives its term
 	release func()
-	cutOff  atomic.Bool
+	refused atomic.Bool
+	hung    atomic.Bool
 }
 
-// crash looks like a crash to the others. The candidate runs on, so we see how long it leads.
-func (c *candidate) crash() { c.cutOff.Store(true) }
+// crash and hang look like a crash to the others. The candidate runs on, so we see how long it
+// leads. After crash its requests fail at once, and after hang they get no answer.
+func (c *candidate) crash() { c.refused.Store(true) }
+func (c *candidate) hang()  { c.hung.Store(true) }
 
 func start(tb testing.TB, l lease, run elector) *candidate {
 	client, err := rest.HTTPClientFor(configFor(l.server))
 	require.NoError(tb, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	c, done := &candidate{leads: make(chan context.Context, 1), release: cancel}, make(chan struct{})
+	healed := make(chan struct{})
 	cuttable := &http.Client{Transport: testcas.RoundTripper(func(req *http.Request) (*http.Response, error) {
-		if c.cutOff.Load() {
+		if c.refused.Load() {
 			return nil, testcas.ErrNetwork
+		}
+		if c.hung.Load() {
+			select {
+			case <-req.Context().Done():
+				return nil, req.Context().Err()
+			case <-healed:
+			}
 		}
 		return client.Transport.RoundTrip(req)
 	})}
@@ -113,7 +124,8 @@ func start(tb testing.TB, l lease, run elector) *candidate {
 	}()
 	tb.Cleanup(func() {
 		cancel()
-		c.cutOff.Store(false)
+		c.refused.Store(false)
+		close(healed)
 		<-done
 	})
 	return c

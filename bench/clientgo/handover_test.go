@@ -18,7 +18,7 @@ import (
 // controllers. Each iteration runs 21 elections side by side.
 func BenchmarkHandOver(b *testing.B) {
 	ends := map[string]func(*candidate){"release": func(c *candidate) { c.release() }, "crash": (*candidate).crash}
-	kinds := map[string]elector{"fencelock": ours(15 * time.Second), "client-go": theirs(15*time.Second, 10*time.Second, 2*time.Second)}
+	kinds := map[string]elector{"fencelock": ours(15 * time.Second), "client-go": theirs(15*time.Second, 10*time.Second, 2*time.Second, true)}
 	for _, end := range []string{"release", "crash"} {
 		for _, kind := range []string{"fencelock", "client-go"} {
 			b.Run(end+"/"+kind, func(b *testing.B) {
