@@ -65,8 +65,9 @@ func newClient(addr string, transport http.RoundTripper) *awss3.Client {
 	})
 }
 
+// newTransport soon closes idle connections, whose goroutines the suite would blame on the Locker.
 func newTransport(t testing.TB) *http.Transport {
-	transport := &http.Transport{MaxIdleConnsPerHost: 2}
+	transport := &http.Transport{IdleConnTimeout: time.Second}
 	t.Cleanup(transport.CloseIdleConnections)
 	return transport
 }
