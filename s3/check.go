@@ -12,7 +12,11 @@ import (
 )
 
 const (
-	checkPath = "check"
+	// checkObjects is how many objects the checks choose from. Processes that start together must
+	// seldom meet, because some servers let only one write a second to a key through. And the number
+	// must be bounded, because we may have no permission to delete.
+	checkObjects = 256
+
 	wrongETag = `"00000000000000000000000000000000"`
 
 	maxRounds = 50 // of a loop that ends unless others write at the same time
@@ -41,6 +45,7 @@ func (f *folder) checkOnce(ctx context.Context) error {
 }
 
 func (f *folder) check(ctx context.Context) error {
+	checkPath := fmt.Sprintf("check/%02x", mathrand.N(checkObjects))
 	// The first create may succeed. Either way, the object exists afterwards.
 	accepted, err := f.accepts(ctx, checkPath, "")
 	if err != nil {
@@ -49,7 +54,7 @@ func (f *folder) check(ctx context.Context) error {
 	type probe struct{ what, path, etag string }
 	probes := []probe{
 		{"If-Match with a wrong ETag", checkPath, wrongETag},
-		{"If-Match on a missing object", checkPath + "-" + rand.Text(), wrongETag},
+		{"If-Match on a missing object", "check/missing-" + rand.Text(), wrongETag},
 	}
 	if accepted {
 		probes = append(probes, probe{"If-None-Match on an object that exists", checkPath, ""})
@@ -62,7 +67,7 @@ func (f *folder) check(ctx context.Context) error {
 			return fmt.Errorf("%s: %w: %w: it has accepted %s", f.url(""), cas.ErrDenied, errIgnored, p.what)
 		}
 	}
-	return f.checkTrueCondition(ctx)
+	return f.checkTrueCondition(ctx, checkPath)
 }
 
 // checkTrueCondition returns nil if a write with the right ETag succeeds. Otherwise every write
@@ -70,7 +75,7 @@ func (f *folder) check(ctx context.Context) error {
 //
 // A refusal is correct if another process was faster, or if the SDK has repeated our write. Every
 // write has new bytes, so the ETag has changed then, which shows that such a write has succeeded.
-func (f *folder) checkTrueCondition(ctx context.Context) error {
+func (f *folder) checkTrueCondition(ctx context.Context, checkPath string) error {
 	var tried string
 	for round := range maxRefusals {
 		s, err := f.get(ctx, checkPath)

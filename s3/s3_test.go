@@ -67,12 +67,10 @@ func TestRequestsOfALock(t *testing.T) {
 		}
 	}))
 	testlock.Cycle(t, l, b.known("a"))
-	require.Equal(t, "GET PUT PUT PUT PUT GET PUT PUT PUT", requests.take(), "with the first check of the bucket")
-	testlock.Cycle(t, b.open(requests.record), "a")
-	require.Equal(t, "GET PUT PUT PUT GET PUT PUT PUT", requests.take(), "with the check of another Locker")
+	require.Equal(t, "GET PUT PUT PUT PUT GET PUT PUT PUT", requests.take(), "with the check")
 	testlock.Cycle(t, l, "a")
 	require.Equal(t, "GET PUT PUT", requests.take())
-	require.Equal(t, []string{dir + "check", dir + "locks/a"}, b.keys(""))
+	require.Regexp(t, "^fencelock/check/.. fencelock/locks/a$", strings.Join(b.keys(""), " "))
 
 	testlock.Acquire(t, l, "a", fencelock.TTL(6*time.Second))
 	require.Equal(t, "GET PUT PUT", <-afterRenewal)
@@ -113,7 +111,7 @@ func TestServerThatIgnoresAConditionIsRefused(t *testing.T) {
 		"If-None-Match on an object that exists": func(req *http.Request) { req.Header.Del("If-None-Match") },
 		"If-Match with a wrong ETag":             func(req *http.Request) { req.Header.Del("If-Match") },
 		"If-Match on a missing object": func(req *http.Request) {
-			if writes(req, "check-") {
+			if writes(req, "/missing-") {
 				req.Header.Del("If-Match")
 			}
 		},
@@ -156,9 +154,9 @@ func TestCheckPassesWhileOthersChangeItsObject(t *testing.T) {
 	t.Parallel()
 	b, others := fakeBucket(t), ""
 	require.NoError(t, b.fence(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
-		if writes(req, "check") {
+		if writes(req, "check") && !writes(req, "/missing-") {
 			others += "x"
-			require.NoError(t, b.uploads(others)(t.Context(), dir+"check"))
+			require.NoError(t, b.uploads(others)(t.Context(), strings.TrimPrefix(req.URL.Path, "/"+b.name+"/")))
 		}
 		return server.RoundTrip(req)
 	}).Admit(t.Context(), "a", 1))
@@ -167,7 +165,7 @@ func TestCheckPassesWhileOthersChangeItsObject(t *testing.T) {
 func TestManyCheckAtOnce(t *testing.T) {
 	onEachServer(t, func(t *testing.T, b bucket) {
 		var running sync.WaitGroup
-		for _, name := range strings.Split("abcdefgh", "") {
+		for _, name := range strings.Split("abcdefghijklmnopqrstuvwxyz", "") {
 			fence := b.fence(nil)
 			running.Go(func() { assert.NoError(t, fence.Admit(t.Context(), name, 1)) })
 		}
@@ -287,5 +285,5 @@ func TestConstructorsCheckTheirArguments(t *testing.T) {
 		require.NoError(t, nerr)
 		require.NoError(t, fence.Admit(t.Context(), "a", 1))
 	}
-	require.Equal(t, []string{"check", "fences/a/head", "x/y/check", "x/y/fences/a/head"}, b.keys(""))
+	require.Regexp(t, "^check/.. fences/a/head (x/y/check/.. )+x/y/fences/a/head$", strings.Join(b.keys(""), " "))
 }
