@@ -52,33 +52,50 @@ const waitingWriters = `SELECT classid::bigint AS half, (objid::bigint - 4294967
 	WHERE locktype = 'advisory' AND objsubid = 2 AND granted AND mode = 'ExclusiveLock'
 		AND objid::bigint >= 2147483648 AND database = ` + pgstore.ThisDatabase
 
-// takeTicket takes a ticket and puts it at the end of the queue. It returns the ticket to wait for, or
-// 0, and place.writers. It returns no row if another session has a ticket with this number, or if the
-// server process is not that of the session.
+// takeTicket and takeSharedTicket take a ticket and put it at the end of the queue. They return the
+// ticket to wait for, or 0, and place.writers. They return no row if another session has a ticket
+// with this number, or if the server process is not that of the session.
 //
-// $1 the advisory lock, $2 its lower half, $3 the ticket, $4 whether the lock is to be shared, $5 the
-// session
-const takeTicket = `
+// If a parameter chose between the two, PostgreSQL would plan the statement anew each time.
+//
+// $1 the advisory lock, $2 its lower half, $3 the ticket, $4 the session
+const (
+	takeTicket       = ticketIf + ticketThen + `tickets[1], '{}'`
+	takeSharedTicket = ticketIf + ticketThen + `tickets[4],
+	ARRAY(SELECT ticket FROM (` + waitingWriters + `) w WHERE half = $1::bigint & 4294967295)::text`
+
+	ticketIf = `
 INSERT INTO fencelock_queues AS q (lock, tickets)
 SELECT $1::bigint, ARRAY[0, 0, 0, 0, $3::int]
-WHERE CASE WHEN ` + processOwner + ` = $5::text THEN pg_try_advisory_lock($2::int, $3::int) END
+WHERE CASE WHEN ` + processOwner + ` <> $4::text THEN false `
+
+	ticketThen = `ELSE pg_try_advisory_lock($2::int, $3::int) END
 ON CONFLICT (lock) DO UPDATE SET tickets = q.tickets[2:5] || $3::int
-RETURNING tickets[CASE WHEN $4::boolean THEN 4 ELSE 1 END], CASE WHEN $4::boolean
-	THEN ARRAY(SELECT ticket FROM (` + waitingWriters + `) w WHERE half = $1::bigint & 4294967295)::text ELSE '{}' END`
+RETURNING `
+)
 
 // queueUp takes a place at the end of the queue.
 func (c *conn) queueUp(ctx context.Context, t *pgstore.Tables, lock int64, shared bool) (*place, error) {
+	statement := takeTicket
+	if shared {
+		statement = takeSharedTicket
+	}
 	for range 3 {
-		p := &place{lock: lock, shared: shared, own: 1 + rand.Int32N(math.MaxInt32)}
-		if !shared {
-			p.own = -p.own
-		}
-		args := []any{lock, int64(int32(lock)), int64(p.own), shared, c.name}
-		if err := pgstore.QueryRow(ctx, c, t.SQL(takeTicket), args, &p.before, &p.writers); !errors.Is(err, pgstore.ErrNoRows) {
+		if p, err := c.tryTicket(ctx, t.SQL(statement), lock, shared); !errors.Is(err, pgstore.ErrNoRows) {
 			return p, err
 		}
 	}
 	return nil, errTransactionPooling // three random tickets are not all taken
+}
+
+// tryTicket runs a statement that takes a ticket, with a random number.
+func (c *conn) tryTicket(ctx context.Context, statement string, lock int64, shared bool) (*place, error) {
+	p := &place{lock: lock, shared: shared, own: 1 + rand.Int32N(math.MaxInt32)}
+	if !shared {
+		p.own = -p.own
+	}
+	args := []any{lock, int64(int32(lock)), int64(p.own), c.name}
+	return p, pgstore.QueryRow(ctx, c, statement, args, &p.before, &p.writers)
 }
 
 // movedCode is the SQLSTATE with which a wait refuses to run in another server process.

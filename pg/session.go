@@ -21,7 +21,7 @@ import (
 // A lock of NewAdvisory or NewRow is an advisory lock of a session, which is a connection of our own. An acquire that
 // does not have to wait is one statement, which takes the lock and its tokens (token.go). One that has to wait gets a
 // place in a queue first (queue.go), and takes its tokens when it has the lock. So the tokens rise in the order of the
-// holders. NewRow also locks a row (row.go).
+// holders. NewRow also locks a row (row.go). A session that is used often has cheaper statements (shortcut.go).
 
 // method is how a session locks.
 type method int
@@ -55,6 +55,8 @@ type lockSession struct {
 	// Of the last lock.
 	tables *pgstore.Tables
 	tokens tokenBlock
+
+	shortcuts shortcuts
 }
 
 // sessions is the driver of NewAdvisory and NewRow.
@@ -154,32 +156,59 @@ func (s *lockSession) lock(ctx context.Context, r lease.Request, wait bool) (g l
 
 func (s *lockSession) lockOnce(ctx context.Context, r lease.Request, wait bool) (g lease.Grant, err error) {
 	c := &claim{session: s.name, lock: s.method.number(r.Key)}
-	g.Since = time.Now()
-	s.tokens, err = issueTokens(ctx, s.conn, s.tables, r, c)
-	if errors.Is(err, fencelock.ErrHeld) && !wait {
+	if wait {
+		g.Since, err = s.takeInTurn(ctx, r, c)
+	} else if g.Since, err = s.take(ctx, r, c); errors.Is(err, fencelock.ErrHeld) {
 		refusal := new(fencelock.HeldError)
 		if all, failure := readLocks(ctx, s.conn, s.tables, s.method, r.Key); failure == nil {
 			refusal.Holder = all[0].Holder
 		}
 		return g, refusal
 	}
-	if errors.Is(err, fencelock.ErrHeld) {
-		r.Refused(0)
-		var p *place
-		p, err = s.queueUp(ctx, s.tables, c.lock, r.Shared)
-		for err == nil && !c.waited {
-			c.waited, err = s.wait(ctx, p)
-		}
-		if err == nil {
-			g.Since = time.Now()
-			s.tokens, err = issueTokens(ctx, s.conn, s.tables, r, c)
-		}
-	}
 	if err == nil && s.method == rowLock {
 		g.Since, err = s.lockRow(ctx, s.tables, r.Key, wait)
 	}
 	g.First, g.Last = s.tokens.first, s.tokens.last
 	return g, err
+}
+
+// take takes the lock and sets s.tokens, unless somebody else has it. It returns when it sent its
+// last request.
+func (s *lockSession) take(ctx context.Context, r lease.Request, c *claim) (sent time.Time, err error) {
+	if sent = time.Now(); s.shortcuts.apply(s.tables, r) {
+		if err = s.takeQuickly(ctx, r, c.lock, nil); !errors.Is(err, errNoShortcut) {
+			return sent, err
+		}
+		sent = time.Now()
+	}
+	s.tokens, err = issueTokens(ctx, s.conn, s.tables, r, c)
+	s.shortcuts.learn(s.tables, s.tokens.epoch, sent)
+	return sent, err
+}
+
+// takeInTurn is like take, but waits in the queue if somebody else has the lock.
+func (s *lockSession) takeInTurn(ctx context.Context, r lease.Request, c *claim) (sent time.Time, err error) {
+	p, err := s.queueUpIfBusy(ctx, r, c.lock)
+	if errors.Is(err, errNoShortcut) {
+		if sent, err = s.take(ctx, r, c); !errors.Is(err, fencelock.ErrHeld) {
+			return sent, err
+		}
+		r.Refused(0)
+		p, err = s.queueUp(ctx, s.tables, c.lock, r.Shared)
+	}
+	if err != nil {
+		return sent, err
+	}
+	defer s.noteWait(r, c.lock, time.Now())
+	if sent, err = s.waitIfBusy(ctx, r, p); !errors.Is(err, errNoShortcut) {
+		return sent, err
+	}
+	for !c.waited {
+		if c.waited, err = s.wait(ctx, p); err != nil {
+			return sent, err
+		}
+	}
+	return s.take(ctx, r, c)
 }
 
 // Ping implements session.Session.

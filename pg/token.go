@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"time"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -72,7 +73,7 @@ const (
 
 // takeTokens and takeSharedToken take an advisory lock and issue its tokens. They create the row of a
 // new name, with one token. They return the verdict, the first and the last token, the server's clock,
-// and whether the bound should be raised soon.
+// and the start and the bound of the epoch.
 //
 // $1 key, $2 least token, $3 how many tokens, $4 the session that they are for, or ”, $5 the advisory
 // lock, or null, $6 holder, $7 label
@@ -131,7 +132,7 @@ WITH s AS MATERIALIZED (
 
 	report = `
 )
-SELECT verdict, coalesce(first, 0), coalesce(last, 0), now, coalesce(greatest(now, start) + 1000000 >= bound, false),
+SELECT verdict, coalesce(first, 0), coalesce(last, 0), now, coalesce(start, 0), coalesce(bound, 0),
 	CASE WHEN last < bound THEN ` + pgstore.Lazily + ` ELSE ` + pgstore.Durably + ` END
 FROM s LEFT JOIN issued ON true`
 )
@@ -165,7 +166,16 @@ WHERE e.bound < $1::bigint AND EXISTS (SELECT FROM fencelock_bound b WHERE b.bou
 // tokenBlock is a block of tokens.
 type tokenBlock struct {
 	first, last fencelock.Token
-	raise       bool // the bound should be raised soon
+	epoch       epoch
+}
+
+// epoch is the row of fencelock_epoch as a statement has seen it, with the server's clock.
+type epoch struct{ start, bound, now int64 }
+
+// untilRaise returns for how long after the statement the bound need not be raised. writeBound has
+// the same margin.
+func (e epoch) untilRaise() time.Duration {
+	return time.Duration(e.bound-max(e.now, e.start))*time.Microsecond - time.Second
 }
 
 // claim is the advisory lock that a session takes together with its tokens.
@@ -176,8 +186,9 @@ type claim struct {
 }
 
 // issueTokens issues tokens for r.Key, all greater than r.Min and than every earlier one. Without a
-// claim, that is one token. With one, it returns ErrHeld if the lock is not free. If the session has
-// the lock already, it has it twice afterwards. After any other error it may have the lock.
+// claim, that is one token. With one, it returns ErrHeld and the epoch if the lock is not free. If
+// the session has the lock already, it has it twice afterwards. After any other error it may have
+// the lock.
 func issueTokens(ctx context.Context, q pgstore.Querier, t *pgstore.Tables, r lease.Request, c *claim) (tokenBlock, error) {
 	if r.Min == math.MaxInt64 {
 		return tokenBlock{}, sqlkit.Exhausted(r.Min)
@@ -195,8 +206,8 @@ func issueTokens(ctx context.Context, q pgstore.Querier, t *pgstore.Tables, r le
 	for range 3 { // another crash may end the new epoch
 		var block tokenBlock
 		var v verdict
-		var now int64
-		err := pgstore.QueryRow(ctx, q, t.SQL(statement), args, &v, &block.first, &block.last, &now, &block.raise, nil)
+		e := &block.epoch
+		err := pgstore.QueryRow(ctx, q, t.SQL(statement), args, &v, &block.first, &block.last, &e.now, &e.start, &e.bound, nil)
 		switch {
 		case pgstore.Code(err) == pgstore.OutOfRange:
 			return tokenBlock{}, sqlkit.Exhausted(r.Min)
@@ -205,9 +216,9 @@ func issueTokens(ctx context.Context, q pgstore.Querier, t *pgstore.Tables, r le
 		case v == granted && block.first > 0:
 			return block, nil
 		case v == held:
-			return tokenBlock{}, &fencelock.HeldError{}
+			return block, &fencelock.HeldError{}
 		case v == tooFarAhead:
-			return tokenBlock{}, sqlkit.Ahead(r.Min, now)
+			return tokenBlock{}, sqlkit.Ahead(r.Min, e.now)
 		case v == otherProcess:
 			return tokenBlock{}, errTransactionPooling
 		case v != noEpoch:
@@ -222,7 +233,7 @@ func issueTokens(ctx context.Context, q pgstore.Querier, t *pgstore.Tables, r le
 
 // raiseBound raises the bound if that is due. An error does no harm: until somebody succeeds, grants wait for the disk.
 func (block tokenBlock) raiseBound(ctx context.Context, q pgstore.Querier, t *pgstore.Tables) {
-	if !block.raise {
+	if block.epoch.untilRaise() > 0 {
 		return
 	}
 	var bound int64

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/fencelock/fencelock/internal/backoff"
@@ -22,17 +21,21 @@ func (d *Driver) reportHolder(ctx context.Context, r lease.Request) (stop func()
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var asking sync.WaitGroup
-	asking.Go(func() {
-		pauses := backoff.Backoff{Min: firstHolderCheck, Max: longestHolderPause}
-		for pauses.Sleep(ctx) == nil {
-			if holder, err := d.HolderOf(ctx, r.Key); err == nil {
+	done := make(chan struct{})
+	// A brief wait starts no goroutine, because the hand-over would have to wait for its end.
+	first := time.AfterFunc(firstHolderCheck, func() {
+		defer close(done)
+		pauses := backoff.Backoff{Min: 2 * firstHolderCheck, Max: longestHolderPause}
+		for err := ctx.Err(); err == nil; err = pauses.Sleep(ctx) {
+			if holder, failure := d.HolderOf(ctx, r.Key); failure == nil {
 				r.HeldBy(holder)
 			}
 		}
 	})
 	return func() {
 		cancel()
-		asking.Wait()
+		if !first.Stop() {
+			<-done
+		}
 	}
 }

@@ -1,0 +1,141 @@
+package pg
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/pgstore"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// This file has two shortcuts for a session that takes many exclusive locks. They issue the same
+// tokens as takeTokens. If one does not work, the session goes on without it.
+//
+// PostgreSQL spends most of takeTokens on setting up its plan, much of which serves to read the
+// epoch and to explain a refusal. But a crash ends every session, so an epoch that a session has
+// seen lasts as long as the session does, and its bound only rises. So the session can pass both as
+// parameters. That gives a third more uncontended locks per second.
+//
+// A lock is busy if the session's last wait was for it, and was brief. Then the session needs two
+// statements instead of four: one takes a ticket, and one waits and takes the tokens. The latter
+// also spares the server a DO block, which it would compile each time. That gives half as many
+// hand-overs again. The price is an error in the server's log if such a wait outlasts a slice.
+
+// errNoShortcut means that the session has to go the ordinary way. It may have the lock already.
+var errNoShortcut = errors.New("the shortcut does not apply")
+
+// shortcuts is what a session remembers for them.
+type shortcuts struct {
+	tables *pgstore.Tables
+	epoch  epoch
+	until  time.Time // then takeTokens has to look whether the bound must be raised
+
+	busy     bool
+	busyLock int64
+}
+
+// learn notes the epoch that a statement has returned. After an error, it is zero.
+func (s *shortcuts) learn(t *pgstore.Tables, e epoch, sent time.Time) {
+	s.tables, s.epoch, s.until = t, e, sent.Add(e.untilRaise())
+}
+
+// apply reports whether the shortcuts can serve r.
+func (s *shortcuts) apply(t *pgstore.Tables, r lease.Request) bool {
+	return t == s.tables && !r.Shared && r.Min == 0 && time.Now().Before(s.until)
+}
+
+// takeIfFree and takeAfterWait return the first and the last token. They return no row if somebody
+// else has the lock, or in another server process. takeAfterWait waits as conn.wait does; CASE
+// fixes the order of the calls.
+//
+// $1 key, $2 the start of the epoch, $3 how many tokens, $4 the session, $5 the advisory lock,
+// $6 holder, $7 label, $8 the bound; to wait also $9 the slice in ms, $10 the lower half of $5,
+// $11 the ticket to wait for, $12 the session's own
+const (
+	takeIfFree = issueIf + `ELSE pg_try_advisory_lock($5::bigint)` + issueThen
+
+	takeAfterWait = issueIf + `
+		WHEN set_config('lock_timeout', $9::text, true) IS NULL THEN false
+		WHEN pg_advisory_lock_shared($10::int, $11::int) IS NULL THEN false
+		WHEN pg_advisory_lock($5::bigint) IS NULL THEN false
+		ELSE pg_advisory_unlock($10::int, $12::int)` + issueThen
+
+	issueIf = `
+INSERT INTO fencelock_locks AS l (key, name, token, first_token, session, session_holder)
+SELECT $1::bytea, $7::text, fresh, fresh, $4::text, $6::text
+FROM (SELECT greatest($2::bigint, ` + pgstore.Clock + `) AS fresh
+	WHERE CASE WHEN ` + processOwner + ` <> $4::text THEN false `
+
+	issueThen = ` END) f
+ON CONFLICT (key) DO UPDATE SET
+	token = greatest(l.token + 1, EXCLUDED.token),
+	first_token = greatest(l.token + 1, $2::bigint, EXCLUDED.token - $3::bigint + 1),
+	session = $4::text,
+	session_holder = $6::text
+RETURNING first_token, token,
+	CASE WHEN token < $8::bigint THEN ` + pgstore.Lazily + ` ELSE ` + pgstore.Durably + ` END`
+)
+
+// takeQuickly takes the lock and sets s.tokens. With a place, it waits for the lock.
+func (s *lockSession) takeQuickly(ctx context.Context, r lease.Request, lock int64, p *place) error {
+	e, statement := s.shortcuts.epoch, takeIfFree
+	args := []any{pgstore.Key(r.Key), e.start, int64(max(1, r.Tokens)), s.name, lock, r.Holder, sqlkit.Label(r.Key), e.bound}
+	if p != nil {
+		slice := strconv.FormatInt(s.db.slice.Milliseconds(), 10)
+		statement, args = takeAfterWait, append(args, slice, int64(int32(lock)), int64(p.before), int64(p.own))
+	}
+	s.tokens = tokenBlock{epoch: e}
+	err := pgstore.QueryRow(ctx, s.conn, s.tables.SQL(statement), args, &s.tokens.first, &s.tokens.last, nil)
+	if errors.Is(err, pgstore.ErrNoRows) || pgstore.Code(err) == pgstore.OutOfRange || p != nil && pgstore.IsTimeout(err) {
+		return errNoShortcut
+	}
+	return err
+}
+
+// briefWait is a wait that leaves most of the TTL, and is far from the end of a slice.
+func (s *lockSession) briefWait(r lease.Request) time.Duration { return min(r.TTL/10, s.db.slice/4) }
+
+// noteWait is called at the end of a wait.
+func (s *lockSession) noteWait(r lease.Request, lock int64, began time.Time) {
+	s.shortcuts.busyLock, s.shortcuts.busy = lock, time.Since(began) < s.briefWait(r)
+}
+
+func (s *lockSession) isBusy(r lease.Request, lock int64) bool {
+	return s.shortcuts.busy && s.shortcuts.busyLock == lock && s.shortcuts.apply(s.tables, r)
+}
+
+// takeTicketIfHeld is takeTicket, but if the lock is free, it takes that and returns no row.
+const takeTicketIfHeld = ticketIf + `WHEN pg_try_advisory_lock($1::bigint) THEN false ` + ticketThen + `tickets[1], '{}'`
+
+// queueUpIfBusy takes a place in the queue of a busy lock, without asking for its tokens first.
+func (s *lockSession) queueUpIfBusy(ctx context.Context, r lease.Request, lock int64) (*place, error) {
+	if !s.isBusy(r, lock) {
+		return nil, errNoShortcut
+	}
+	p, err := s.tryTicket(ctx, s.tables.SQL(takeTicketIfHeld), lock, false)
+	switch {
+	case errors.Is(err, pgstore.ErrNoRows):
+		s.shortcuts.busy = false
+		return nil, errNoShortcut
+	case err == nil:
+		r.Refused(0)
+	}
+	return p, err
+}
+
+// waitIfBusy waits for a busy lock and sets s.tokens. It returns when it sent its last request. After
+// errNoShortcut, the session still has its place.
+func (s *lockSession) waitIfBusy(ctx context.Context, r lease.Request, p *place) (time.Time, error) {
+	sent := time.Now()
+	if !s.isBusy(r, p.lock) {
+		return sent, errNoShortcut
+	}
+	if err := s.takeQuickly(ctx, r, p.lock, p); err != nil || time.Since(sent) < s.briefWait(r) {
+		return sent, err
+	}
+	sent = time.Now() // the TTL must not count from the start of a long wait
+	return sent, s.ping(ctx)
+}

@@ -1,0 +1,140 @@
+package pg
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+const hour = int64(time.Hour / time.Microsecond)
+
+// beginEpochAt replaces the epoch with one whose bound need not be raised during a test.
+func beginEpochAt(server *testserver.Postgres, start int64) {
+	server.Exec("DELETE FROM fencelock_epoch")
+	server.Exec("INSERT INTO fencelock_epoch VALUES (true, $1, $2)", start, max(start, time.Now().UnixMicro())+hour)
+}
+
+// cycle locks and unlocks.
+func (s *lockSession) cycle(t *testing.T, r lease.Request) lease.Grant {
+	t.Helper()
+	g, err := s.Lock(t.Context(), r, false)
+	require.NoError(t, err)
+	require.NoError(t, s.Unlock(t.Context(), r))
+	return g
+}
+
+// The clock is behind the epoch here, so that the tokens do not depend on it.
+func TestShortcutIssuesTheSameTokens(t *testing.T) {
+	t.Parallel()
+	d, server := prepared(t)
+	start := time.Now().UnixMicro() + hour
+	beginEpochAt(server, start)
+	quick := d.session(t, advisoryLock)
+	quick.cycle(t, asked())
+	for what, counter := range map[string]int64{"new": -1, "forgotten": 7, "at the start": start, "above the bound": start + 2*hour} {
+		var rows [2][]string
+		for i, s := range []*lockSession{d.session(t, advisoryLock), quick} {
+			r := asked()
+			r.Key, r.Holder = what, "somebody"
+			server.Exec("DELETE FROM fencelock_locks")
+			if counter >= 0 {
+				server.Exec("INSERT INTO fencelock_locks (key, name, token) VALUES (sha256($1), $2, $3)", []byte(what), what, counter)
+			}
+			require.Equal(t, s == quick, s.shortcuts.apply(d.t, r))
+			g := s.cycle(t, r)
+			require.Equal(t, fencelock.Token(max(start, counter+1)), g.First, what)
+			rows[i] = server.Strings("SELECT to_jsonb(l) - 'session' FROM fencelock_locks l WHERE session = $1 AND token = $2", s.name, int64(g.Last))
+		}
+		require.Len(t, rows[0], 1, what)
+		require.Equal(t, rows[0], rows[1], what)
+	}
+}
+
+// A deferred trigger sees the setting with which the transaction commits.
+func TestShortcutWaitsForTheDiskAboveTheBound(t *testing.T) {
+	t.Parallel()
+	d, server := prepared(t)
+	beginEpochAt(server, 0)
+	server.Exec(`CREATE TABLE commits (setting text);
+		CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS
+			$$ BEGIN INSERT INTO commits VALUES (current_setting('synchronous_commit')); RETURN NULL; END $$;
+		CREATE CONSTRAINT TRIGGER note AFTER UPDATE ON fencelock_locks INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()`)
+	s := d.session(t, advisoryLock)
+	s.cycle(t, asked())
+	commit := func() []string {
+		server.Exec("DELETE FROM commits")
+		require.True(t, s.shortcuts.apply(d.t, asked()))
+		s.cycle(t, asked())
+		return server.Strings("SELECT setting FROM commits")
+	}
+	require.Equal(t, []string{"off"}, commit())
+	server.Exec("UPDATE fencelock_locks SET token = (SELECT bound - 1 FROM fencelock_epoch)")
+	require.Equal(t, []string{"on"}, commit())
+}
+
+func TestShortcutIsOnlyForTheTablesOfItsEpoch(t *testing.T) {
+	t.Parallel()
+	d, server := prepared(t)
+	beginEpochAt(server, 0)
+	s := d.session(t, advisoryLock)
+	s.cycle(t, asked())
+	require.True(t, s.shortcuts.apply(d.t, asked()))
+	require.False(t, s.shortcuts.apply(d.t.In("other"), asked()))
+}
+
+// The wait for a busy lock may turn out to be long, or not to be needed.
+func TestBusyLockChangesItsPace(t *testing.T) {
+	t.Parallel()
+	for what, c := range map[string]struct {
+		slice   time.Duration
+		waitsIn string // the statement in which the session gets the lock
+	}{
+		"longer than a brief wait": {time.Minute, "%INSERT INTO%"},
+		"longer than a slice":      {20 * time.Millisecond, "DO%"},
+		"free":                     {time.Minute, ""},
+	} {
+		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			d, server := prepared(t)
+			d.slice = c.slice
+			beginEpochAt(server, 0)
+			holder, s, r := d.session(t, advisoryLock), d.session(t, advisoryLock), asked()
+			before := s.cycle(t, r)
+			s.shortcuts.busy, s.shortcuts.busyLock = true, advisoryLock.number(r.Key)
+			var err error
+			if c.waitsIn != "" {
+				before, err = holder.Lock(t.Context(), r, false)
+				require.NoError(t, err)
+			}
+			refused, done := false, make(chan error, 1)
+			r.Refused = func(time.Duration) { refused = true }
+			var g lease.Grant
+			go func() {
+				var failure error
+				g, failure = s.Lock(t.Context(), r, true) // r has no TTL, so no wait is brief
+				done <- failure
+			}()
+			released := time.Now()
+			if c.waitsIn != "" {
+				testlock.Eventually(t, func() bool {
+					return len(server.Strings("SELECT pid FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'advisory' AND query LIKE $2", s.pid, c.waitsIn)) == 1
+				}, "the session waits")
+				released = time.Now()
+				require.NoError(t, holder.Unlock(t.Context(), r))
+			}
+			require.NoError(t, <-done)
+			require.Equal(t, c.waitsIn != "", refused)
+			require.Greater(t, g.First, before.Last)
+			require.False(t, refused && g.Since.Before(released), "the TTL counts from before the wait")
+			require.False(t, s.shortcuts.busy)
+			require.NoError(t, s.Unlock(t.Context(), r))
+			require.Empty(t, locksOf(server, s))
+		})
+	}
+}

@@ -1,0 +1,76 @@
+package pg_test
+
+import (
+	"bytes"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/pg"
+)
+
+// Each statement of the hand-over of a busy lock fails in turn, and then none does.
+func TestHandOverOfABusyLock(t *testing.T) {
+	t.Parallel()
+	const statements = 2
+	db := database(t)
+	db.Exec("INSERT INTO fencelock_epoch VALUES (true, 0, $1)", time.Now().Add(time.Hour).UnixMicro()) // no raise is due
+	other := locker(t, "advisory", connect(t, db.URL()))
+	for failing := int64(1); failing <= statements+1; failing++ {
+		for _, f := range []fault{lostReply, diskFull, deadlock, timeout} {
+			t.Run(fmt.Sprint(failing, " ", f), func(t *testing.T) {
+				var w wire
+				l := pg.WithSlice(locker(t, "advisory", connect(t, db.URL(), w.tap, noCancel), fencelock.TTL(time.Hour)), time.Hour)
+				first := handOver(t, other, l)
+				require.NoError(t, first.Err)
+				release(t, first.Lock)
+
+				var sent atomic.Int64
+				w.reset(func(_ int, request []byte) fault {
+					if bytes.Contains(request, []byte("fencelock Advisory ")) && sent.Add(1) == failing {
+						return f
+					}
+					return noFault
+				})
+				second := handOver(t, other, l)
+				w.reset(nil)
+				if failing > statements {
+					require.NoError(t, second.Err)
+					require.EqualValues(t, statements, sent.Load())
+				}
+				if second.Err == nil {
+					release(t, second.Lock)
+				}
+				require.NotErrorIs(t, second.Err, fencelock.ErrHeld)
+				cycle(t, other, "a") // nothing is left behind
+			})
+		}
+	}
+}
+
+// handOver lets next wait for a lock that first has, and returns the result of the wait.
+func handOver(t *testing.T, first, next *pg.Locker) testlock.Result {
+	t.Helper()
+	lock, got := acquire(t, first, "a"), make(chan testlock.Result, 1)
+	go func() {
+		following, err := next.Acquire(long(t), "a")
+		got <- testlock.Result{Lock: following, Err: err}
+	}()
+	eventually(t, func() bool {
+		s, err := first.Status(long(t), "a")
+		return len(got) > 0 || err == nil && s.Waiters > 0
+	}, "it waits or has failed")
+	early := len(got) > 0
+	release(t, lock)
+	result := <-got
+	if result.Err == nil {
+		require.False(t, early, "two holders")
+		require.Greater(t, result.Lock.Token(), lock.Token())
+	}
+	return result
+}
