@@ -66,7 +66,8 @@ local last = math.max(used + 1, now)
 local first = math.max(used + 1, last - count + 1)
 if last >= 2^53 then return 'full' end
 if previousHolder then redis.call('HSET', state, 'lost', previousHolder) end
-local firstText, lastText = string.format('%.0f', first), string.format('%.0f', last) -- slow, so only once
+local lastText = string.format('%.0f', last) -- slow, so only once
+local firstText = first == last and lastText or string.format('%.0f', first)
 redis.call('HSET', state, 'counter', lastText, 'holder', firstText)
 -- The time is formatted because Redis 7.2 would send some round numbers as 1.79e+12 (redis#13113).
 redis.call('PEXPIREAT', state, string.format('%.0f', last / 1000 + retention))

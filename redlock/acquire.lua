@@ -18,11 +18,11 @@ end
 
 local counter, unreleased = unpack(redis.call('HMGET', KEYS[2], 'counter', 'unreleased'))
 local free = not lock or string.sub(lock, 1, 33) == attempt .. ':'
-local day = MAX_AHEAD
+local day, time = MAX_AHEAD, nil
 -- In the usual case, there is no reason to refuse, and the node does not need its clock. Otherwise look for a reason. If
 -- there is none, accept below.
 if not (free and counter and tonumber(first) > tonumber(counter) and tonumber(last) <= counter + day) then
-  local time = redis.call('TIME')
+  time = redis.call('TIME')
   local now = time[1] * 1000000 + time[2]
   local greatest = tonumber(counter or now - day)
   local reason
@@ -56,7 +56,7 @@ end
 redis.call('HSET', KEYS[2], 'counter', last, 'unreleased', last)
 -- The counter expires seven or eight days after its last token.
 if not counter or math.floor(last / day) > math.floor(counter / day) then
-  local now = redis.call('TIME')[1] * 1000
+  local now = (time or redis.call('TIME'))[1] * 1000
   redis.call('PEXPIREAT', KEYS[2], string.format('%.0f', math.max(math.floor(last / 1000), now) + 691200000))
 end
 if place then redis.call('ZREM', KEYS[3], attempt .. channel) end

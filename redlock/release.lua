@@ -19,7 +19,7 @@ counter, released = counter or '0', released or ''
 local id = string.sub(attempt, -ID_LENGTH) .. ' '
 
 local deleted = false
-local lastHere = string.match(lock or '', '%d+$')
+local lastHere = string.match(lock or '', ':(%d+)$')
 -- If the node has accepted the attempt again since this call was made, the lock has a greater token, and it stays. But an
 -- attempt that is over must leave nothing, even if its process has forgotten the last token and names a lower one.
 local ours = lock and string.sub(lock, 1, 33) == attempt .. ':' and (reason == 'release' or tonumber(lastHere) <= tonumber(last))
