@@ -38,7 +38,7 @@ type machine struct {
 	testserver.Machine
 	mu      sync.Mutex
 	started map[string]server
-	used    map[string]int // how many names useNames has locked, by contender
+	used    map[string]usedNames // by contender
 }
 
 // server is where the contenders of a kind lock.
@@ -47,6 +47,7 @@ type server struct {
 	address  func(host string) string  // what a client needs to reach a host, if it is more than that
 	cpu      func() time.Duration      // spent by all nodes so far; nil if unknown
 	commands func(names ...string) int // of that name, executed so far; nil if unknown
+	size     func() int                // of its data, in bytes; nil if unknown
 	missing  error                     // why it could not be started
 }
 
@@ -84,7 +85,7 @@ func (m *machine) remote(s server) (remote server, stop func(), err error) {
 }
 
 func newMachine() *machine {
-	return &machine{started: make(map[string]server), used: make(map[string]int)}
+	return &machine{started: make(map[string]server), used: make(map[string]usedNames)}
 }
 
 var starters = map[string]func(m *machine) server{}
@@ -102,12 +103,12 @@ func (m *machine) server(kind string) server {
 	return s
 }
 
-// there returns the contenders of the kinds that begin with one of a
+// there returns the contenders whose kinds or names begin with one of a
 // comma-separated list.
 func (m *machine) there(kinds string) (there []contender) {
 	for _, c := range contenders {
 		for kind := range strings.SplitSeq(kinds, ",") {
-			if strings.HasPrefix(c.kind, kind) {
+			if strings.HasPrefix(c.kind, kind) || strings.HasPrefix(c.who, kind) {
 				there = append(there, c)
 				break
 			}

@@ -45,9 +45,15 @@ func (o order) holdMany(l ours) (observe func() report, err error) {
 	}, nil
 }
 
+// usedNames is what useNames has done for a contender.
+type usedNames struct {
+	count     int
+	bytesEach float64 // by how much the server has grown for each of the names that were added last
+}
+
 // useNames has c lock new names on s until it has used n of them.
 func (m *machine) useNames(ctx context.Context, s server, c contender, n int) error {
-	used := m.used[c.who]
+	used := m.used[c.who].count
 	if used >= n {
 		return nil
 	}
@@ -55,10 +61,12 @@ func (m *machine) useNames(ctx context.Context, s server, c contender, n int) er
 	if err != nil {
 		return err
 	}
-	m.used[c.who] = n
-	return errors.Join(inParallel(64, n-used, func(i int) error {
+	before := s.size()
+	err = inParallel(64, n-used, func(i int) error {
 		return cmp.Or(ctx.Err(), once(l, fmt.Sprint("used/", used+i)))
-	}), l.Close())
+	})
+	m.used[c.who] = usedNames{n, float64(s.size()-before) / float64(n-used)}
+	return errors.Join(err, l.Close())
 }
 
 // inParallel calls f for each number below n, from several goroutines. Each stops at its first error.

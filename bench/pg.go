@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"strconv"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -16,7 +17,11 @@ func init() {
 		s := testserver.StartPostgres(m, "max_connections=400", "fsync=on") // as users run it
 		s.Exec(createLeaseTable)
 		s.Exec("GRANT ALL ON leases TO PUBLIC")
-		return server{hosts: []string{s.Addr()}, address: s.Via}
+		size := func() int {
+			n, _ := strconv.Atoi(s.Strings("SELECT pg_database_size(current_database())")[0]) // 0 means unknown
+			return n
+		}
+		return server{hosts: []string{s.Addr()}, address: s.Via, size: size}
 	}
 	register(
 		contender{who: "fencelock/pg.NewAdvisory", kind: "pg", open: ourPG(pg.NewAdvisory)},

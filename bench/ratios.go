@@ -33,6 +33,7 @@ var (
 	locks     = figure{"locks/s", func(r row) float64 { return r.Locks }}
 	clientCPU = figure{"CPU a lock", func(r row) float64 { return r.Spent }}
 	heap      = figure{"heap a lock", func(r row) float64 { return r.Bytes }}
+	stored    = figure{"server's bytes a name", func(r row) float64 { return r.Stored }}
 )
 
 type figure struct {
@@ -92,7 +93,8 @@ func remoteGoals() (goals []goal) {
 		}
 		goals = append(goals,
 			goal{"new-remote", "fencelock/" + who, peer, locks, 0.90, 0},
-			goal{"hot1ms-remote", "fencelock/" + who, peer, locks, 1, 0})
+			goal{"hot1ms", "fencelock/" + who, bestPeer, locks, 1, 0},
+			goal{"hot1ms-remote", "fencelock/" + who, bestPeer, locks, 1, 0})
 	}
 	return goals
 }
@@ -107,7 +109,9 @@ func scaleGoals() (goals []goal) {
 			goal{"hold100k", who, "hold", heap, 0, growth})
 	}
 	for _, who := range manyNames {
-		goals = append(goals, goal{"used1m", who, "used100k", locks, 1 / growth, 0})
+		goals = append(goals,
+			goal{"used1m", who, "used100k", locks, 1 / growth, 0},
+			goal{"used1m", who, "used100k", stored, 0, growth})
 	}
 	return goals
 }

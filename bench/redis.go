@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -40,6 +41,13 @@ func init() {
 			s.cpu = func() (total time.Duration) {
 				for _, node := range started {
 					total += redisCPU(node)
+				}
+				return total
+			}
+			s.size = func() (total int) {
+				for _, node := range started {
+					n, _ := strconv.Atoi(node.Info("memory")["used_memory"]) // 0 means unknown
+					total += n
 				}
 				return total
 			}

@@ -71,6 +71,7 @@ type row struct {
 	Possible float64 `json:"of_possible,omitempty"`  // of the time, some holder had it
 	Heap     float64 `json:"heap_mb,omitempty"`      // of a process that holds
 	Bytes    float64 `json:"heap_bytes_per_lock,omitempty"`
+	Stored   float64 `json:"server_bytes_per_name,omitempty"`
 	Routines float64 `json:"goroutines,omitempty"`      // of it
 	CPU      float64 `json:"cpu_percent,omitempty"`     // of one core
 	Rate     float64 `json:"cmds_per_s_each,omitempty"` // commands a second of one that holds or waits
@@ -180,6 +181,9 @@ func (w workload) once(ctx context.Context, m *machine, s server, c contender, l
 		r.Locks, r.Spent = float64(w.held)/reports[0].Took.Seconds(), float64(all.CPU.Microseconds())/float64(w.held)
 		r.Bytes = r.Heap * (1 << 20) / float64(w.held)
 		r.Extra = fmt.Sprintf("%.0f bytes of heap each, %.0f goroutines, %.1f %% of a core", r.Bytes, r.Routines, r.CPU)
+	case w.used > 0:
+		r.Stored = m.used[c.who].bytesEach
+		r.Extra = fmt.Sprintf("%.0f bytes on the server for each name", r.Stored)
 	case w.whole:
 		r.Timeouts = 0 // which they all have
 		r.Rate = float64(commands) / middle.Seconds() / float64(w.processes-1)
