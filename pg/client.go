@@ -25,9 +25,13 @@ func (m defaultMode) Query(ctx context.Context, sql string, args []any, row func
 	if err != nil {
 		return err
 	}
+	return scanEach(rows, row)
+}
+
+func scanEach(rows pgx.Rows, row func(pgstore.Scanner) error) error {
 	defer rows.Close()
 	for rows.Next() {
-		if err = row(rows); err != nil {
+		if err := row(rows); err != nil {
 			return err
 		}
 	}

@@ -99,7 +99,12 @@ func (d *database) connect(ctx context.Context, method string, ttl time.Duration
 
 // Query implements pgstore.Querier.
 func (c *conn) Query(ctx context.Context, sql string, args []any, row func(pgstore.Scanner) error) error {
-	err := defaultMode{c.c}.Query(ctx, sql, args, row)
+	return c.checkProcess(defaultMode{c.c}.Query(ctx, sql, args, row))
+}
+
+// checkProcess returns errTransactionPooling if err shows that a statement has reached another server
+// process, and otherwise err.
+func (c *conn) checkProcess(err error) error {
 	if c.pooled && isForeignSession(err) {
 		return errTransactionPooling
 	}

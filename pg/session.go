@@ -19,7 +19,7 @@ import (
 )
 
 // A lock of NewAdvisory or NewRow is an advisory lock of a session, which is a connection of our own. An acquire that
-// does not have to wait is one statement, which takes the lock and its tokens (token.go). One that has to wait gets a
+// does not have to wait is usually one statement, which takes the lock and its tokens (token.go). One that has to wait gets a
 // place in a queue first (queue.go), and takes its tokens when it has the lock. So the tokens rise in the order of the
 // holders. NewRow also locks a row (row.go). A session that is used often has cheaper statements (shortcut.go).
 
@@ -159,6 +159,7 @@ func (s *lockSession) lockOnce(ctx context.Context, r lease.Request, wait bool) 
 	if wait {
 		g.Since, err = s.takeInTurn(ctx, r, c)
 	} else if g.Since, err = s.take(ctx, r, c); errors.Is(err, fencelock.ErrHeld) {
+		s.shortcuts.forget() // they would only add a statement to the next refusal
 		refusal := new(fencelock.HeldError)
 		if all, failure := readLocks(ctx, s.conn, s.tables, s.method, r.Key); failure == nil {
 			refusal.Holder = all[0].Holder
@@ -176,7 +177,7 @@ func (s *lockSession) lockOnce(ctx context.Context, r lease.Request, wait bool) 
 // last request.
 func (s *lockSession) take(ctx context.Context, r lease.Request, c *claim) (sent time.Time, err error) {
 	if sent = time.Now(); s.shortcuts.apply(s.tables, r) {
-		if err = s.takeQuickly(ctx, r, c.lock, nil); !errors.Is(err, errNoShortcut) {
+		if err = s.takeQuickly(ctx, s.conn, r, c.lock); !errors.Is(err, errNoShortcut) {
 			return sent, err
 		}
 		sent = time.Now()
@@ -188,7 +189,8 @@ func (s *lockSession) take(ctx context.Context, r lease.Request, c *claim) (sent
 
 // takeInTurn is like take, but waits in the queue if somebody else has the lock.
 func (s *lockSession) takeInTurn(ctx context.Context, r lease.Request, c *claim) (sent time.Time, err error) {
-	p, err := s.queueUpIfBusy(ctx, r, c.lock)
+	sent = time.Now()
+	p, err := s.takeOrQueueUp(ctx, r, c.lock)
 	if errors.Is(err, errNoShortcut) {
 		if sent, err = s.take(ctx, r, c); !errors.Is(err, fencelock.ErrHeld) {
 			return sent, err
@@ -196,7 +198,7 @@ func (s *lockSession) takeInTurn(ctx context.Context, r lease.Request, c *claim)
 		r.Refused(0)
 		p, err = s.queueUp(ctx, s.tables, c.lock, r.Shared)
 	}
-	if err != nil {
+	if err != nil || p == nil {
 		return sent, err
 	}
 	defer s.noteWait(r, c.lock, time.Now())

@@ -36,8 +36,8 @@ func TestShortcutIssuesTheSameTokens(t *testing.T) {
 	start := time.Now().UnixMicro() + hour
 	beginEpochAt(server, start)
 	quick := d.session(t, advisoryLock)
-	quick.cycle(t, asked())
 	for what, counter := range map[string]int64{"new": -1, "forgotten": 7, "at the start": start, "above the bound": start + 2*hour} {
+		quick.cycle(t, asked()) // shows it the epoch
 		var rows [2][]string
 		for i, s := range []*lockSession{d.session(t, advisoryLock), quick} {
 			r := asked()
@@ -76,6 +76,7 @@ func TestShortcutWaitsForTheDiskAboveTheBound(t *testing.T) {
 	require.Equal(t, []string{"off"}, commit())
 	server.Exec("UPDATE fencelock_locks SET token = (SELECT bound - 1 FROM fencelock_epoch)")
 	require.Equal(t, []string{"on"}, commit())
+	require.False(t, s.shortcuts.apply(d.t, asked()), "the session has to look at the bound again")
 }
 
 func TestShortcutIsOnlyForTheTablesOfItsEpoch(t *testing.T) {
@@ -95,7 +96,7 @@ func TestBusyLockChangesItsPace(t *testing.T) {
 		slice   time.Duration
 		waitsIn string // the statement in which the session gets the lock
 	}{
-		"longer than a brief wait": {time.Minute, "%INSERT INTO%"},
+		"longer than a brief wait": {time.Minute, "%SELECT WHERE CASE%"},
 		"longer than a slice":      {20 * time.Millisecond, "DO%"},
 		"free":                     {time.Minute, ""},
 	} {
@@ -125,6 +126,8 @@ func TestBusyLockChangesItsPace(t *testing.T) {
 				testlock.Eventually(t, func() bool {
 					return len(server.Strings("SELECT pid FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'advisory' AND query LIKE $2", s.pid, c.waitsIn)) == 1
 				}, "the session waits")
+				require.Empty(t, server.Strings("SELECT mode FROM pg_locks WHERE pid = $1 AND relation = 'fencelock_locks'::regclass", s.pid),
+					"a waiter keeps DDL waiting, and all locks behind that")
 				released = time.Now()
 				require.NoError(t, holder.Unlock(t.Context(), r))
 			}

@@ -14,14 +14,14 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-// Each statement of the hand-over of a busy lock fails in turn, and then none does.
+// Each round trip of the hand-over of a busy lock fails in turn, and then none does.
 func TestHandOverOfABusyLock(t *testing.T) {
 	t.Parallel()
-	const statements = 2
+	const roundTrips = 2
 	db := database(t)
 	db.Exec("INSERT INTO fencelock_epoch VALUES (true, 0, $1)", time.Now().Add(time.Hour).UnixMicro()) // no raise is due
 	other := locker(t, "advisory", connect(t, db.URL()))
-	for failing := int64(1); failing <= statements+1; failing++ {
+	for failing := int64(1); failing <= roundTrips+1; failing++ {
 		for _, f := range []fault{lostReply, diskFull, deadlock, timeout} {
 			t.Run(fmt.Sprint(failing, " ", f), func(t *testing.T) {
 				var w wire
@@ -39,9 +39,9 @@ func TestHandOverOfABusyLock(t *testing.T) {
 				})
 				second := handOver(t, other, l)
 				w.reset(nil)
-				if failing > statements {
+				if failing > roundTrips {
 					require.NoError(t, second.Err)
-					require.EqualValues(t, statements, sent.Load())
+					require.EqualValues(t, roundTrips, sent.Load())
 				}
 				if second.Err == nil {
 					release(t, second.Lock)
@@ -49,6 +49,24 @@ func TestHandOverOfABusyLock(t *testing.T) {
 				require.NotErrorIs(t, second.Err, fencelock.ErrHeld)
 				cycle(t, other, "a") // nothing is left behind
 			})
+		}
+	}
+}
+
+func TestBusyLockInEachQueryMode(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	db.Exec("INSERT INTO fencelock_epoch VALUES (true, 0, $1)", time.Now().Add(time.Hour).UnixMicro())
+	for _, style := range sessionStyles {
+		other := locker(t, style, connect(t, db.URL()))
+		for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
+			pool := connect(t, db.URL()+"&default_query_exec_mode="+mode)
+			l := pg.WithSlice(locker(t, style, pool, fencelock.TTL(time.Hour)), time.Hour)
+			for range 3 {
+				next := handOver(t, other, l)
+				require.NoError(t, next.Err, mode)
+				release(t, next.Lock)
+			}
 		}
 	}
 }
