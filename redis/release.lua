@@ -35,7 +35,8 @@ local function passOn()
   local first = math.max(used + 1, last - count + 1)
   if last >= 2^53 then return false end -- acquire.lua will tell those in the queue that the counter is full
   if previousHolder then redis.call('HSET', state, 'lost', previousHolder) end
-  local firstText, lastText = string.format('%.0f', first), string.format('%.0f', last)
+  local lastText = string.format('%.0f', last)
+  local firstText = first == last and lastText or string.format('%.0f', first)
   redis.call('HSET', state, 'counter', lastText, 'holder', firstText)
   redis.call('PEXPIREAT', state, string.format('%.0f', last / 1000 + retention))
   if mode == 'share' then redis.call('HSET', state, 'reader', attempt) end
