@@ -18,7 +18,13 @@ import (
 	"github.com/fencelock/fencelock/s3"
 )
 
-func TestConformance(t *testing.T) { onEachServer(t, conform) }
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	conform(t, fakeBucket(t))
+}
+
+// It does not run in parallel, because this server needs all processors to keep up with the suite.
+func TestConformanceOnSeaweedFS(t *testing.T) { conform(t, seaweedBucket(t)) }
 
 func conform(t *testing.T, b bucket) {
 	var requests atomic.Int64

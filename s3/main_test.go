@@ -92,6 +92,17 @@ func fakeBucket(t *testing.T) bucket {
 	return newBucket(t, server.Listener.Addr().String())
 }
 
+// seaweedBucket has its volumes already. SeaweedFS creates them at the first write.
+func seaweedBucket(t *testing.T) bucket {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	b := newBucket(t, testserver.SharedSeaweedFS(t).Addr())
+	require.NoError(t, b.uploads("first")(t.Context(), "first"))
+	b.delete("first")
+	return b
+}
+
 // onEachServer runs f on gofakes3 and, without -short, on SeaweedFS.
 func onEachServer(t *testing.T, f func(t *testing.T, b bucket)) {
 	t.Parallel()
@@ -100,11 +111,8 @@ func onEachServer(t *testing.T, f func(t *testing.T, b bucket)) {
 		f(t, fakeBucket(t))
 	})
 	t.Run("SeaweedFS", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("long: make test-long runs it")
-		}
 		t.Parallel()
-		f(t, newBucket(t, testserver.SharedSeaweedFS(t).Addr()))
+		f(t, seaweedBucket(t))
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 )
 
 // S3Key is both the access key and the secret of a SeaweedFS.
@@ -15,7 +14,8 @@ const S3Key = "test"
 // SeaweedFS is an S3 server.
 type SeaweedFS struct {
 	*Process
-	addr string
+	addr   string
+	master string
 }
 
 // SharedSeaweedFS returns the S3 server that all tests of this binary share. Use a bucket or a
@@ -24,7 +24,7 @@ func SharedSeaweedFS(tb testing.TB) *SeaweedFS {
 	tb.Helper()
 	path := Binary(tb, "install seaweedfs from conda-forge, and add it to PATH", "weed")
 	s := share(tb, func(dir string) (*SeaweedFS, error) { return startSeaweedFS(path, dir) })
-	return &SeaweedFS{s.lend(tb, "a proxy"), s.addr}
+	return &SeaweedFS{s.lend(tb, "a proxy"), s.addr, s.master}
 }
 
 // Addr returns host:port of the S3 interface, which speaks plain HTTP.
@@ -50,22 +50,32 @@ func startSeaweedFS(path, dir string) (*SeaweedFS, error) {
 		if err != nil {
 			return nil, err
 		}
-		args, s.addr = append(args, fmt.Sprintf("-%s=%d", flag, port)), loopback(port) // the last one is for clients
+		args = append(args, fmt.Sprintf("-%s=%d", flag, port))
+		switch flag {
+		case "master.port":
+			s.master = loopback(port)
+		case "s3.port":
+			s.addr = loopback(port)
+		}
 	}
 	var err error
 	s.Process, err = start(Command{Path: path, Args: args, Dir: dir, Ready: s.ready})
 	return s, err
 }
 
+// ready also waits until the master creates volumes, which each new bucket needs. In its first 15
+// seconds, it stops after each one, and writes fail meanwhile.
 func (s *SeaweedFS) ready(int) error {
-	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	resp, err := client.Get("http://" + s.addr + "/healthz")
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("/healthz: %s", resp.Status)
+	client := http.Client{Timeout: startTime, Transport: &http.Transport{DisableKeepAlives: true}}
+	for _, url := range []string{"http://" + s.addr + "/healthz", "http://" + s.master + "/vol/grow?count=2"} {
+		resp, err := client.Get(url)
+		if err != nil {
+			return err
+		}
+		_ = resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("%s: %s", url, resp.Status)
+		}
 	}
 	return nil
 }
