@@ -30,7 +30,7 @@ func cancelledAcquireFreesTheLockAtOnce(t *tester) {
 			lock, err := acquire(ctx, name)
 			switch took := t.since(start); {
 			case err == nil && time.Since(start)-took > timeout: // stalled until the reply was there
-				return lock.Release(context.Background())
+				return releaseAndWait(lock)
 			case err == nil:
 				_ = lock.Release(context.Background())
 				return errors.New("got a lock before its delayed reply can have arrived; does Link.Delay work?")
@@ -92,7 +92,7 @@ func cancelAtTheMomentOfGrant(t *tester) {
 		// rounds they meet in every possible order.
 		time.AfterFunc(rand.N(2*time.Millisecond), cancel)
 		<-time.After(rand.N(2 * time.Millisecond))
-		if err := lock.Release(context.Background()); err != nil {
+		if err := releaseAndWait(lock); err != nil {
 			return err
 		}
 		res := <-result
@@ -108,7 +108,7 @@ func cancelAtTheMomentOfGrant(t *tester) {
 		if _, err := third.TryAcquire(context.Background(), name); !errors.Is(err, fencelock.ErrHeld) {
 			return fmt.Errorf("a lock is held, but TryAcquire by somebody else returned %v, want ErrHeld", err)
 		}
-		return res.lock.Release(context.Background())
+		return releaseAndWait(res.lock)
 	}
 	t.forEach(t.newNamesUpTo(50), 50, func(name string) error {
 		for i := range t.rounds(20) {
@@ -255,7 +255,7 @@ func acquireNeverReturnsExpiredLock(t *tester) {
 		if res.lock.Token() <= later[name].Token() {
 			t.Errorf("Acquire returned an expired lock: its token is %d, but a later holder already had %d", res.lock.Token(), later[name].Token())
 		}
-		if err := res.lock.Release(t.withTimeout(longWait)); err != nil && !errors.Is(err, fencelock.ErrLost) {
+		if err := releaseAndWait(res.lock); err != nil && !errors.Is(err, fencelock.ErrLost) {
 			t.Errorf("Release: %v", err)
 		}
 	}

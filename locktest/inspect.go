@@ -170,7 +170,7 @@ func breakEndsOnlyOneLease(t *tester) {
 	if reason := t.waitForLoss(lock, t.backend.TTL+shortWait).Reason; reason == fencelock.Closed || reason == fencelock.Released {
 		t.Errorf("after Break, the reason of the loss is %q, but nobody closed the Locker or released the lock", reason)
 	}
-	if err := lock.Release(t.withTimeout(longWait)); !errors.Is(err, fencelock.ErrLost) {
+	if err := releaseAndWait(lock); !errors.Is(err, fencelock.ErrLost) {
 		t.Errorf("Release after Break: %v, want ErrLost", err)
 	}
 	if next.Token() <= lock.Token() {
@@ -238,7 +238,7 @@ func releaseReportsBreak(t *tester) {
 		return t.status(other, name).Waiters != 0
 	})
 	t.breakLock(other, name, t.status(other, name).Token)
-	if err := lock.Release(t.withTimeout(longWait)); !errors.Is(err, fencelock.ErrLost) {
+	if err := releaseAndWait(lock); !errors.Is(err, fencelock.ErrLost) {
 		t.Errorf("Release after Break: %v, want ErrLost", err)
 	}
 	start := time.Now()

@@ -170,7 +170,7 @@ func renewalDoesNotRecreateLock(t *tester) {
 	if err != nil {
 		t.Fatalf("TryAcquire after the lock was deleted: %v", err)
 	}
-	if err := lock.Release(t.withTimeout(longWait)); !errors.Is(err, fencelock.ErrLost) {
+	if err := releaseAndWait(lock); !errors.Is(err, fencelock.ErrLost) {
 		t.Errorf("Release of a lost lock: %v, want ErrLost", err)
 	}
 	t.checkStaysHeld(next, t.backend.TTL)
@@ -194,7 +194,7 @@ func formerHolderCannotDisturbNextHolder(t *tester) {
 		if noticesLoss {
 			t.waitForLoss(lock, t.backend.TTL+shortWait)
 		}
-		if err := lock.Release(t.withTimeout(longWait)); !errors.Is(err, fencelock.ErrLost) {
+		if err := releaseAndWait(lock); !errors.Is(err, fencelock.ErrLost) {
 			t.Errorf("Release of a lost lock: %v, want ErrLost", err)
 		}
 	}
@@ -267,6 +267,7 @@ func lockOutlivesAcquireContext(t *tester) {
 	}
 	t.checkStaysHeld(lock, t.backend.TTL*3/2)
 	t.checkHeld(t.newLocker(), name)
+	t.checkStaysHeld(lock, 0)
 	t.release(lock)
 }
 

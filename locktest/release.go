@@ -106,7 +106,7 @@ func noRenewalAfterRelease(t *tester) {
 			if err != nil {
 				return err
 			}
-			if err := lock.Release(context.Background()); err != nil {
+			if err := releaseAndWait(lock); err != nil {
 				return err
 			}
 		}

@@ -155,7 +155,7 @@ func manyNamesAtOnce(t *tester) {
 	if n := goroutines(); n > limit {
 		t.Errorf("%d locks need %d goroutines, want at most %d", len(names), n, limit)
 	}
-	t.forEach(names, t.concurrency(), func(name string) error { return locks[name].Release(context.Background()) })
+	t.forEach(names, t.concurrency(), func(name string) error { return releaseAndWait(locks[name]) })
 	if err := l.Close(t.withTimeout(longWait)); err != nil {
 		t.Errorf("Close: %v", err)
 	}

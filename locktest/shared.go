@@ -206,7 +206,7 @@ func sharedLocksExpireOneByOne(t *tester) {
 	t.release(alive)
 	t.checkFree(other, name)
 	link.Heal()
-	if err := dead.Release(t.withTimeout(longWait)); !errors.Is(err, fencelock.ErrLost) {
+	if err := releaseAndWait(dead); !errors.Is(err, fencelock.ErrLost) {
 		t.Errorf("Release of a shared lock that has expired: %v, want ErrLost", err)
 	}
 }
@@ -223,7 +223,7 @@ func breakEndsAllSharedLocks(t *tester) {
 	t.breakLock(l, name, a.Token()) // must not end the later one
 	for _, lock := range []fencelock.Lock{a, b} {
 		t.waitForLoss(lock, t.backend.TTL+shortWait)
-		if err := lock.Release(t.withTimeout(longWait)); !errors.Is(err, fencelock.ErrLost) {
+		if err := releaseAndWait(lock); !errors.Is(err, fencelock.ErrLost) {
 			t.Errorf("Release of a shared lock after Break: %v, want ErrLost", err)
 		}
 	}
@@ -297,7 +297,7 @@ func sharedAndExclusiveLocksMix(t *tester) {
 			holders.Add(1)
 			err = check(lock, holders == &readers)
 			holders.Add(-1)
-			if released := lock.Release(t.withTimeout(longWait)); err == nil {
+			if released := releaseAndWait(lock); err == nil {
 				err = released
 			}
 			if err != nil {

@@ -203,17 +203,21 @@ func (t *tester) acquireAll(l Locker, names []string) map[string]fencelock.Lock 
 
 func (t *tester) release(lock fencelock.Lock) {
 	t.Helper()
+	if err := releaseAndWait(lock); err != nil {
+		t.Errorf("Release of %.60q: %v", lock.Name(), err)
+	}
+}
+
+// releaseAndWait returns the result of a release. A backend may give up waiting for a busy server.
+// The release then goes on, and a second call waits for its result.
+func releaseAndWait(lock fencelock.Lock) error {
 	ctx, cancel := context.WithTimeout(context.Background(), longWait)
 	defer cancel()
 	err := lock.Release(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrLost) {
-		// A backend may give up waiting for a busy server. The release goes on, and a second call
-		// waits for its result.
 		err = lock.Release(ctx)
 	}
-	if err != nil {
-		t.Errorf("Release of %.60q: %v", lock.Name(), err)
-	}
+	return err
 }
 
 // checkFree checks that l can acquire the lock on name within shortWait.
@@ -233,9 +237,7 @@ func acquireAndRelease(l Locker, name string) error {
 	if err != nil {
 		return fmt.Errorf("the lock on %.60q should be free, but could not be acquired within %v: %w", name, time.Since(start), err)
 	}
-	releaseCtx, cancel := context.WithTimeout(context.Background(), longWait)
-	defer cancel()
-	if err := lock.Release(releaseCtx); err != nil {
+	if err = releaseAndWait(lock); err != nil {
 		return fmt.Errorf("releasing %.60q: %w", name, err)
 	}
 	return nil

@@ -29,7 +29,7 @@ func goroutinesExcludeEachOther(t *tester) {
 			}
 			counter++
 			holders.Add(-1)
-			if err := lock.Release(context.Background()); err != nil {
+			if err := releaseAndWait(lock); err != nil {
 				return err
 			}
 		}
@@ -66,7 +66,7 @@ func tokensRise(t *tester) {
 			mu.Lock()
 			tokens = append(tokens, lock.Token())
 			mu.Unlock()
-			if err := lock.Release(context.Background()); err != nil {
+			if err := releaseAndWait(lock); err != nil {
 				return err
 			}
 		}
@@ -102,7 +102,7 @@ func newNamesHaveOneHolder(t *tester) {
 			}
 			<-time.After(5 * time.Millisecond) // work
 			holders.Add(-1)
-			return lock.Release(context.Background())
+			return releaseAndWait(lock)
 		})
 	})
 }
@@ -147,7 +147,7 @@ func passesZeroPassesNothingOn(t *tester) {
 				if err != nil {
 					return err
 				}
-				if err := lock.Release(context.Background()); err != nil {
+				if err := releaseAndWait(lock); err != nil {
 					return err
 				}
 			}
@@ -271,7 +271,7 @@ func (t *tester) acquireAsSecondWaiter(l Locker, name string, firstOptions, seco
 				return
 			}
 			results[i] = waiterResult{token: lock.Token(), valid: lock.Valid()}
-			if err := lock.Release(context.Background()); err != nil {
+			if err := releaseAndWait(lock); err != nil {
 				t.Error(err)
 			}
 		})
@@ -304,7 +304,7 @@ func processesTakeTurns(t *tester) {
 					return
 				}
 				<-time.After(2 * time.Millisecond) // work
-				if err := lock.Release(context.Background()); err != nil {
+				if err := releaseAndWait(lock); err != nil {
 					t.Error(err)
 				}
 			}

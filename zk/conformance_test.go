@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/zk"
@@ -41,6 +42,9 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 			t.Fatal(err)
 		}
 		return l
+	}
+	for _, addr := range addrs {
+		warmUp(t, addr)
 	}
 	locktest.Run(t, locktest.Backend{
 		Queues:   true,
@@ -97,6 +101,28 @@ func conform(t *testing.T, addrs []string, leader func() *testserver.ZooKeeper) 
 		FixedTTL: true,
 		Worker:   func(testing.TB) *exec.Cmd { return locktest.Self(addrEnv + "=" + strings.Join(addrs, ",")) },
 	})
+}
+
+// warmUp makes a new server load and compile what locks need. Beside other work, that can delay its
+// replies by more than the second that the suite's short locks can spare.
+func warmUp(t *testing.T, addr string) {
+	var lockers [2]*zk.Locker
+	for i := range lockers {
+		l, err := zk.New([]string{addr})
+		lockers[i] = testlock.Open(t, l, err)
+	}
+	for i := range 100 {
+		name := strconv.Itoa(i)
+		lock := testlock.Acquire(t, lockers[0], name)
+		_, err := lockers[1].Acquire(testlock.Long(t), name, fencelock.Wait(2*time.Millisecond))
+		require.Error(t, err)
+		_, err = lockers[1].Status(testlock.Long(t), name)
+		require.NoError(t, err)
+		testlock.Release(t, lock)
+	}
+	for _, l := range lockers {
+		require.NoError(t, l.Close(testlock.Long(t)))
+	}
 }
 
 // forbid returns a prefix under which nobody may lock.
