@@ -22,9 +22,17 @@ var colours = []string{"#2f81f7", "#d29922", "#3fb950", "#f85149", "#a371f7", "#
 
 // curves draws how long acquisitions of the workload "hot1ms" took: the part of them
 // that took longer is less by a power of ten at each mark to the right. Peers are
-// dashed.
+// dashed. It draws only the kind of server with the most contenders, because the
+// curves of all could not be told apart.
 func curves(rows []row) []byte {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.Workload != "hot1ms" || r.waits.count() == 0 })
+	count, drawn := make(map[string]int), ""
+	for _, r := range rows {
+		if count[r.kind]++; count[r.kind] > count[drawn] {
+			drawn = r.kind
+		}
+	}
+	rows = slices.DeleteFunc(rows, func(r row) bool { return r.kind != drawn })
 	slices.SortStableFunc(rows, func(a, b row) int { return int(a.P99 - b.P99) })
 	var b bytes.Buffer
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`+"\n", width, height)
