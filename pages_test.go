@@ -106,9 +106,15 @@ var exceptions = map[string]struct {
 	flags string // added to the command, so that it takes less time
 	runBy string // runs the command instead of the test
 }{
-	"go -C examples run ./coupon":                                    {flags: "-d 3s"},
-	"go -C examples run ./transfer":                                  {flags: "-d 3s"},
-	"go -C bench run . -only solo,par,hot,spread -rounds 2 -d 500ms": {flags: "-rounds 1 -d 100ms"},
+	"go -C examples run ./coupon":   {flags: "-d 3s"},
+	"go -C examples run ./transfer": {flags: "-d 3s"},
+
+	"go -C bench run . -only solo,new,par,new64,new-remote,hot -d 500ms":                              {flags: "-rounds 1 -d 100ms"},
+	"go -C bench run . -only hot1ms,hot1ms-remote -d 1s -plot ../docs/waits.svg":                      {flags: "-rounds 1 -d 100ms -who redis -plot /dev/null"},
+	`go -C bench run . -only spread -who "fencelock,redislock,redsync-3,pg session,GET_LOCK,etcd,zk"`: {flags: "-rounds 1 -d 100ms -who redislock"},
+	"go -C bench run . -only hold,hold100k -rounds 1":                                                 {flags: "-only hold -who redis"},
+	"go -C bench run . -only used100k,used1m -d 1s":                                                   {flags: "-only used100k -who redis -rounds 1"},
+	"go -C bench/clientgo test -run '^$' -bench HandOver -benchtime 1x":                               {flags: "-bench HandOver/release"},
 
 	"go get github.com/fencelock/fencelock":      {runBy: "scripts/test-release"},
 	"go get github.com/fencelock/fencelock/otel": {runBy: "scripts/test-release"},

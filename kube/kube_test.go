@@ -66,6 +66,14 @@ func TestRequestsOfALock(t *testing.T) {
 	require.Equal(t, "GET PATCH PATCH", <-afterRenewal)
 }
 
+// A new record is read again after each pause, until it is old enough for its first grant.
+func TestRequestsOfALockOnANewName(t *testing.T) {
+	t.Parallel()
+	var requests methods
+	testlock.Cycle(t, newSpace(t).open(requests.record), "a")
+	require.Regexp(t, "^GET POST (GET ){1,3}PATCH PATCH$", requests.String())
+}
+
 func TestReleaseWakesAWaiterThatDoesNotPoll(t *testing.T) {
 	t.Parallel()
 	s := newSpace(t)

@@ -18,14 +18,14 @@ import (
 //
 // PostgreSQL spends most of takeTokens on setting up its plan, much of which serves to read the
 // epoch and to explain a refusal. But a crash ends every session, so the epoch that a session has
-// seen is still the present one, and its bound only rises. So the session passes both as parameters,
-// until the bound is due to be raised. That gives 30 % more uncontended locks per second. If somebody
-// replaces the tables meanwhile, the session notices it only then, as a rule within a second.
+// seen is still the present one, and its bound only rises. So the session passes both as
+// parameters, until the bound is due to be raised. That gives a fifth more uncontended locks per
+// second. If somebody replaces the tables, the session notices it only then, usually in a second.
 //
 // A lock is busy if the session's last wait was for it, and was brief. Then the session needs two
 // round trips instead of four: one takes a ticket, and one waits and takes the tokens. The latter
-// also spares the server a DO block, which it would compile each time. That doubles the hand-overs
-// per second. The price is an error in the server's log if such a wait outlasts a slice.
+// also spares the server a DO block, which it would compile each time. That gives 70 % more
+// hand-overs per second. The price is an error in the server's log if such a wait outlasts a slice.
 
 // errNoShortcut means that the session has to go the ordinary way. It may have the lock already.
 var errNoShortcut = errors.New("the shortcut does not apply")

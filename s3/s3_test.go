@@ -71,6 +71,8 @@ func TestRequestsOfALock(t *testing.T) {
 	testlock.Cycle(t, l, "a")
 	require.Equal(t, "GET PUT PUT", requests.take())
 	require.Regexp(t, "^fencelock/check/.. fencelock/locks/a$", strings.Join(b.keys(""), " "))
+	testlock.Cycle(t, l, "new")
+	require.Regexp(t, "^GET PUT (GET ){1,3}PUT PUT$", requests.take(), "it is read again until it is old enough")
 
 	testlock.Acquire(t, l, "a", fencelock.TTL(6*time.Second))
 	require.Equal(t, "GET PUT PUT", <-afterRenewal)
