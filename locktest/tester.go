@@ -209,12 +209,14 @@ func (t *tester) release(lock fencelock.Lock) {
 }
 
 // releaseAndWait returns the result of a release. A backend may give up waiting for a busy server.
-// The release then goes on, and a second call waits for its result.
+// The release then goes on, and a second call waits for its result. A time-out that comes at once is
+// a wrong error.
 func releaseAndWait(lock fencelock.Lock) error {
 	ctx, cancel := context.WithTimeout(context.Background(), longWait)
 	defer cancel()
+	began := time.Now()
 	err := lock.Release(ctx)
-	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrLost) {
+	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrLost) && time.Since(began) >= 100*time.Millisecond {
 		err = lock.Release(ctx)
 	}
 	return err

@@ -146,6 +146,15 @@ var mutants = []struct {
 			return d.Release(ctx, r, g)
 		}
 	}},
+	{"Release reports a time-out at once", "WaiterGetsReleasedLock", func(m *mutantDriver, d *driver) {
+		var asked sync.Map
+		m.release = func(ctx context.Context, r lease.Request, g lease.Grant) error {
+			if _, again := asked.LoadOrStore(r.Attempt, true); !again {
+				return context.DeadlineExceeded
+			}
+			return d.Release(ctx, r, g)
+		}
+	}},
 	{"Release does not compare the owner", "FormerHolderCannotDisturbNextHolder", func(m *mutantDriver, d *driver) {
 		m.release = func(ctx context.Context, r lease.Request, g lease.Grant) error {
 			d.server.Expire(r.Key)
