@@ -45,7 +45,7 @@ func (f *folder) checkOnce(ctx context.Context) error {
 }
 
 func (f *folder) check(ctx context.Context) error {
-	checkPath := fmt.Sprintf("check/%02x", mathrand.N(checkObjects))
+	checkPath := fmt.Sprintf("checks/%02x", mathrand.N(checkObjects))
 	// The first create may succeed. Either way, the object exists afterwards.
 	accepted, err := f.accepts(ctx, checkPath, "")
 	if err != nil {
@@ -54,7 +54,7 @@ func (f *folder) check(ctx context.Context) error {
 	type probe struct{ what, path, etag string }
 	probes := []probe{
 		{"If-Match with a wrong ETag", checkPath, wrongETag},
-		{"If-Match on a missing object", "check/missing-" + rand.Text(), wrongETag},
+		{"If-Match on a missing object", "checks/missing-" + rand.Text(), wrongETag},
 	}
 	if accepted {
 		probes = append(probes, probe{"If-None-Match on an object that exists", checkPath, ""})

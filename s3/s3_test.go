@@ -70,7 +70,7 @@ func TestRequestsOfALock(t *testing.T) {
 	require.Equal(t, "GET PUT PUT PUT PUT GET PUT PUT PUT", requests.take(), "with the check")
 	testlock.Cycle(t, l, "a")
 	require.Equal(t, "GET PUT PUT", requests.take())
-	require.Regexp(t, "^fencelock/check/.. fencelock/locks/a$", strings.Join(b.keys(""), " "))
+	require.Regexp(t, "^fencelock/checks/.. fencelock/locks/a$", strings.Join(b.keys(""), " "))
 	testlock.Cycle(t, l, "new")
 	require.Regexp(t, "^GET PUT (GET ){1,3}PUT PUT$", requests.take(), "it is read again until it is old enough")
 
@@ -287,5 +287,5 @@ func TestConstructorsCheckTheirArguments(t *testing.T) {
 		require.NoError(t, nerr)
 		require.NoError(t, fence.Admit(t.Context(), "a", 1))
 	}
-	require.Regexp(t, "^check/.. fences/a/head (x/y/check/.. )+x/y/fences/a/head$", strings.Join(b.keys(""), " "))
+	require.Regexp(t, "^checks/.. fences/a/head (x/y/checks/.. )+x/y/fences/a/head$", strings.Join(b.keys(""), " "))
 }
