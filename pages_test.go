@@ -138,7 +138,12 @@ func TestPagesShowCommandsThatWork(t *testing.T) {
 	for _, b := range blocks(t) {
 		switch b.language {
 		case "go": // see TestPagesQuoteCodeThatCompiles
-		case "redis": // see TestOneACLRuleCoversAllKeys
+		case "redis": // the tests of packages redis and redlock apply these ACL rules
+		case "conf": // Redis must accept these settings
+			server := testserver.StartRedis(t)
+			for line := range strings.Lines(b.code) {
+				server.Do(append([]string{"CONFIG", "SET"}, strings.Fields(line)...)...)
+			}
 		case "yaml": // the tests of package kube apply it
 		case "console": // see TestTheCommandsOfThePages in cmd/fencelock
 		case "text":
