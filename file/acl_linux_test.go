@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 const accessACL, defaultACL = "system.posix_acl_access", "system.posix_acl_default"
@@ -29,7 +30,7 @@ func share(t *testing.T, path, attribute string, uid uint32) {
 	require.NoError(t, err)
 	err = syscall.Setxattr(path, attribute, acl, 0)
 	if errors.Is(err, errors.ErrUnsupported) {
-		t.Skip("the file system has no ACLs")
+		testserver.Missing(t, "no ACLs in the temporary directory: set TMPDIR to a file system that has them")
 	}
 	require.NoError(t, err)
 }
