@@ -79,14 +79,22 @@ func TestShortcutWaitsForTheDiskAboveTheBound(t *testing.T) {
 	require.False(t, s.shortcuts.apply(d.t, asked()), "the session has to look at the bound again")
 }
 
-func TestShortcutIsOnlyForTheTablesOfItsEpoch(t *testing.T) {
+func TestShortcutLeavesOtherRequestsToTakeTokens(t *testing.T) {
 	t.Parallel()
 	d, server := prepared(t)
 	beginEpochAt(server, 0)
 	s := d.session(t, advisoryLock)
 	s.cycle(t, asked())
 	require.True(t, s.shortcuts.apply(d.t, asked()))
-	require.False(t, s.shortcuts.apply(d.t.In("other"), asked()))
+	require.False(t, s.shortcuts.apply(d.t.In("other"), asked()), "other tables have another epoch")
+	require.False(t, s.shortcuts.apply(d.t, lease.Request{Shared: true}))
+	require.False(t, s.shortcuts.apply(d.t, lease.Request{Min: 1}))
+
+	_, err := d.session(t, advisoryLock).Lock(t.Context(), asked(), false)
+	require.NoError(t, err)
+	_, err = s.Lock(t.Context(), asked(), false)
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	require.False(t, s.shortcuts.apply(d.t, asked()), "the next refusal would cost one more statement")
 }
 
 // The wait for a busy lock may turn out to be long, or not to be needed.
