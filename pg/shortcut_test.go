@@ -11,6 +11,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
 )
 
@@ -91,4 +92,18 @@ func handOver(t *testing.T, first, next *pg.Locker) testlock.Result {
 		require.Greater(t, result.Lock.Token(), lock.Token())
 	}
 	return result
+}
+
+func TestBusyLockBehindAPoolerInSessionMode(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	db.Exec("INSERT INTO fencelock_epoch VALUES (true, 0, $1)", time.Now().Add(time.Hour).UnixMicro())
+	bouncer := testserver.PgBouncer(t, db, "pool_mode=session", "default_pool_size=50")
+	other := locker(t, "advisory", connect(t, db.URL()))
+	l := pg.WithSlice(locker(t, "advisory", connect(t, bouncer.URL()), fencelock.TTL(time.Hour)), time.Hour)
+	for range 3 {
+		next := handOver(t, other, l)
+		require.NoError(t, next.Err)
+		release(t, next.Lock)
+	}
 }
