@@ -1,6 +1,7 @@
 package pg
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -148,4 +149,23 @@ func TestBusyLockChangesItsPace(t *testing.T) {
 			require.Empty(t, locksOf(server, s))
 		})
 	}
+}
+
+// A process with the name of another session is what a pooler in transaction mode would lend us.
+func TestShortcutsTakeNothingInAnotherProcess(t *testing.T) {
+	t.Parallel()
+	d, server := prepared(t)
+	beginEpochAt(server, 0)
+	s, r := d.session(t, advisoryLock), asked()
+	s.cycle(t, r)
+	lock := advisoryLock.number(r.Key)
+	s.shortcuts.busy, s.shortcuts.busyLock = true, lock
+	require.NoError(t, s.do(t.Context(), func(ctx context.Context) error {
+		require.NoError(t, exec(ctx, s.c, "SET "+ownerSetting+" = 'another'"))
+		require.ErrorIs(t, second(s.waitIfBusy(ctx, r, &place{lock: lock, own: -1})), errNoShortcut)
+		require.ErrorIs(t, s.takeQuickly(ctx, s.conn, r, lock), errNoShortcut)
+		require.ErrorIs(t, second(s.takeOrQueueUp(ctx, r, lock)), errNoShortcut)
+		return nil
+	}))
+	require.Empty(t, locksOf(server, s))
 }
