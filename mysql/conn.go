@@ -250,7 +250,7 @@ func (c *conn) row(ctx context.Context, text string, dest ...any) error {
 // answered gives up a request that gets no answer, which would stop a waiter for good. That closes
 // the connection. A holder loses nothing by it, because its TTL has passed by then.
 func (c *conn) answered(ctx context.Context, request func(context.Context) error) error {
-	return sqllease.Within(ctx, sqllease.Patience(c.ttl)+c.mayWait, request)
+	return sqllease.Within(ctx, lease.AnswerLimit(c.ttl)+c.mayWait, request)
 }
 
 // silent reports whether err is that of a request that has had no answer.

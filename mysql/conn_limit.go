@@ -156,7 +156,7 @@ func (d *sessions) withPool(ctx context.Context, f func(ctx context.Context) err
 		if ctx.Err() != nil {
 			return err
 		}
-		return sqllease.Within(ctx, sqllease.Patience(d.ttl), f) // it is not the pool, but a slow server
+		return sqllease.Within(ctx, lease.AnswerLimit(d.ttl), f) // it is not the pool, but a slow server
 	}
 	full := fmt.Errorf("no connection of the pool became free within %v: SetMaxOpenConns allows %d, and %d are in use; "+
 		"each lock of NewAdvisory and NewRow that is held or awaited keeps one, and one more must stay free; "+

@@ -15,7 +15,6 @@ import (
 	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/pgstore"
-	"github.com/fencelock/fencelock/internal/sqllease"
 )
 
 // watchAfter is how long a connection must be idle before we watch it. If one statement follows the other closely, a
@@ -240,7 +239,7 @@ SELECT count(pg_terminate_backend(pid)) > 0 FROM pg_stat_activity WHERE pid = $1
 // terminate ends the session on the server and waits until it has gone, because its locks go with it. The server may not
 // have noticed that we have closed the connection.
 func (c *conn) terminate(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, sqllease.Patience(c.ttl)) // that of a waiter may have no deadline
+	ctx, cancel := context.WithTimeout(ctx, lease.AnswerLimit(c.ttl)) // that of a waiter may have no deadline
 	defer cancel()
 	pauses := backoff.Backoff{Min: time.Millisecond, Max: 50 * time.Millisecond}
 	for {

@@ -16,7 +16,6 @@ import (
 	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/session"
 	"github.com/fencelock/fencelock/internal/sqlkit"
-	"github.com/fencelock/fencelock/internal/sqllease"
 )
 
 // A lock of NewAdvisory or NewRow is an advisory lock of a session, which is a connection of our own. An acquire that
@@ -122,7 +121,7 @@ var errNotShared = errors.New("of the locks of package pg, only those of NewAdvi
 
 // Lock implements session.Session.
 func (s *lockSession) Lock(ctx context.Context, r lease.Request, wait bool) (g lease.Grant, err error) {
-	err = whileAnswered(ctx, sqllease.Patience(r.TTL)+3*s.db.slice, func(ctx context.Context, answered func()) error {
+	err = whileAnswered(ctx, lease.AnswerLimit(r.TTL)+3*s.db.slice, func(ctx context.Context, answered func()) error {
 		s.answered = answered
 		g, err = s.lockOrClear(ctx, r, wait)
 		return err

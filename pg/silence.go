@@ -29,11 +29,11 @@ func whileAnswered(ctx context.Context, limit time.Duration, f func(ctx context.
 
 // connectInTime is connect with a limit. The pool's ConnectTimeout ends with the login, and may be unset.
 func (d *database) connectInTime(ctx context.Context, method string, ttl time.Duration) (*conn, error) {
-	limited, cancel := context.WithTimeout(ctx, sqllease.Patience(ttl))
+	limited, cancel := context.WithTimeout(ctx, lease.AnswerLimit(ttl))
 	defer cancel()
 	c, err := d.connect(limited, method, ttl)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		return nil, fmt.Errorf("%w: %w", session.ErrBusy, sqllease.Silence(sqllease.Patience(ttl)))
+		return nil, fmt.Errorf("%w: %w", session.ErrBusy, sqllease.Silence(lease.AnswerLimit(ttl)))
 	}
 	return c, err
 }

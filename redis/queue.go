@@ -37,8 +37,6 @@ const (
 	listenerPause = time.Second            // until a listener asks again, in case it has the lock but the message was lost
 	shortestPause = 5 * time.Millisecond   // until the first in the queue asks again, if it does not listen; then twice as long each time
 	longestPause  = 100 * time.Millisecond // well below the time for which release.lua reserves the lock
-
-	shortestSilence = 10 * time.Second // for which a request may go without a reply, even if the TTL is shorter
 )
 
 var errNoReply = errors.New("redis: the server has not answered a request; check the network, and give the client a ReadTimeout")
@@ -124,7 +122,7 @@ func (w *waiter) chooseMode() {
 // ask asks the server once. It has a time limit, as the engine has for Try. Otherwise, with a client
 // that has none, one lost request would stop all waiters of this process for good.
 func (w *waiter) ask(ctx context.Context) (answer, error) {
-	call, cancel := context.WithTimeout(ctx, max(w.r.TTL, shortestSilence))
+	call, cancel := context.WithTimeout(ctx, lease.AnswerLimit(w.r.TTL))
 	defer cancel()
 	a, err := w.d.ask(call, w.r, w.mode)
 	w.mayHaveDuplicate = w.mayHaveDuplicate || a.mayHaveDuplicate

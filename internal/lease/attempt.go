@@ -113,7 +113,7 @@ func (l *Locker) ask(ctx context.Context, e *entry, w *waiter, queue bool) answe
 
 // confirm renews a grant before anybody gets it.
 func (l *Locker) confirm(ctx context.Context, r Request, g Grant) (Grant, error) {
-	limited, cancel := context.WithTimeout(ctx, answerLimit(r.TTL)) // Renew needs a deadline
+	limited, cancel := context.WithTimeout(ctx, AnswerLimit(r.TTL)) // Renew needs a deadline
 	defer cancel()
 	gs, errs := []Grant{g}, make([]error, 1)
 	l.driver.Renew(limited, []Request{r}, gs, errs)

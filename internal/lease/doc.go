@@ -62,7 +62,7 @@
 // waiters again when the answer arrives:
 //
 //   - A grant goes to the waiter that is first now. If its TTL or token does not suit that waiter, it is undone.
-//   - After a refusal, a Temporary error, or no answer within answerLimit, everybody goes on waiting.
+//   - After a refusal, a Temporary error, or no answer within AnswerLimit, everybody goes on waiting.
 //     Only a call that makes a single attempt, such as TryAcquire, returns.
 //   - An Unfit error or ErrRegressed goes only to the waiter whose options were used.
 //   - If the lease has already expired or its session has ended, the attempt is repeated. After maxExpiredGrants of these,

@@ -185,7 +185,7 @@ func (d *Driver) Try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 // cancelAfter cancels an attempt for which the engine would not call Undo, because err is definite. If that fails, the result
 // is an error after which the engine calls Undo.
 func (d *Driver) cancelAfter(ctx context.Context, a Attempt, err error) error {
-	cancelErr := Within(ctx, Patience(a.TTL), func(ctx context.Context) error { return d.table.Cancel(ctx, a) })
+	cancelErr := Within(ctx, lease.AnswerLimit(a.TTL), func(ctx context.Context) error { return d.table.Cancel(ctx, a) })
 	if cancelErr != nil {
 		return fmt.Errorf("%v; the clean-up after this error failed, too: %w", err, cancelErr) //nolint:errorlint // must not match ErrHeld
 	}

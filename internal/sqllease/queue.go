@@ -42,7 +42,7 @@ func (d *Driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 func (d *Driver) wait(ctx context.Context, a Attempt, p *poller) (g lease.Grant, queued bool, err error) {
 	var row Row
 	ask := func(request func(context.Context) (Row, error)) error {
-		return Within(ctx, Patience(a.TTL), func(ctx context.Context) (failure error) {
+		return Within(ctx, lease.AnswerLimit(a.TTL), func(ctx context.Context) (failure error) {
 			row, failure = request(ctx)
 			return failure
 		})

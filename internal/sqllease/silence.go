@@ -8,10 +8,6 @@ import (
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
-// Patience is how long a waiter waits for the answer to one request. The engine sets the same limit
-// for Try, but none for Queue.
-func Patience(ttl time.Duration) time.Duration { return max(ttl, 10*time.Second) }
-
 // Silence is the error of a request that has had no answer for this long.
 type Silence time.Duration
 
