@@ -1,0 +1,32 @@
+// Package buckets locks any number of orders with a fixed number of names, so that the records of
+// locks and fences do not grow with the orders. See docs/fencing.md#a-fixed-number-of-names.
+package buckets
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/redis"
+)
+
+// bucket returns the name of the lock and of the fence for an order.
+func bucket(order uint64) string { return fmt.Sprint("order-bucket/", order%4096) }
+
+// totalKey returns the Redis key of an order's total. Its hash tag is the name of the fence.
+func totalKey(order uint64) string { return fmt.Sprintf("{%s}:%d:total", bucket(order), order) }
+
+// add adds an amount to the total of an order.
+func add(ctx context.Context, locker fencelock.Locker, fence *redis.Fence, order uint64, amount int) error {
+	name, key := bucket(order), totalKey(order)
+	return fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+		total, err := fence.Get(ctx, name, token, key).Int()
+		if err != nil && !errors.Is(err, goredis.Nil) {
+			return err
+		}
+		return fence.Set(ctx, name, token, key, total+amount)
+	})
+}
