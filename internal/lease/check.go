@@ -4,25 +4,46 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"os"
+	"slices"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/option"
 )
 
 // Checkup is what a backend contributes to Check.
 type Checkup struct {
-	// Settings looks at the server and the client. It returns an error if the server cannot be
-	// reached. What the server refuses to tell is a finding of LevelUnknown. It runs before the
-	// trial, and again if that fails.
+	// Survey asks about the server and the client. It returns an error if the server cannot be
+	// reached. It runs before the trial, and again if that fails.
+	Survey func(ctx context.Context) (checkup.Report, error)
+
+	// Settings is a Survey that cannot leave the trial out. It is used if Survey is nil.
 	Settings func(ctx context.Context) ([]fencelock.Finding, error)
 
-	// NewDriver returns the driver for one of the ten contenders of the trial, with these settings.
-	// The attempts of different contenders must meet on the server, like those of different
-	// processes. If NewDriver is nil, all use the Locker's own driver, which must then send every
-	// attempt to the server and leave the option Backoff to the engine. The trial calls Idle when it is
-	// over. It holds up to two locks at a time, while one more attempt waits or seven more try.
+	// NewDriver returns the driver for one of the Racers+2 contenders of the trial, with these
+	// settings. The attempts of different contenders must meet on the server, like those of different
+	// processes. The trial calls Idle when it is over. It holds up to two locks at a time, while one
+	// more attempt waits or the other racers try.
+	//
+	// If NewDriver is nil, all borrow the Locker's own driver, which must then send every attempt to
+	// the server and leave the option Backoff to the engine. The trial never calls its Idle.
 	NewDriver func(s option.Set) (Driver, error)
+
+	// Slots is how many trials can run at once in all processes; further ones wait. Racers is how many
+	// attempts race for one lock, at least two. Zero means 16 slots and 8 racers.
+	Slots, Racers int
+
+	// Interrupted may be nil. It reports whether an error of the trial is the client's own way to
+	// say that a connection broke or a request timed out. Those of the standard library are known.
+	Interrupted func(err error) bool
+
+	// Explain may be nil. It may know the cause of an error of the trial, and may ask the server. An
+	// answer becomes the trial's finding, and the trial is not repeated. It is not asked about a
+	// broken promise, such as two holders.
+	Explain func(ctx context.Context, err error) checkup.Answer
 
 	// Polls means that this kind of Locker never wakes its waiters, so that is no finding.
 	Polls bool
@@ -66,39 +87,81 @@ func (l *Locker) check(ctx context.Context, c Checkup) ([]fencelock.Finding, err
 	l.mu.Unlock()
 	defer l.tasks.Done()
 
-	settings, err := c.readSettings(ctx)
+	report, err := c.survey(ctx)
 	if err != nil {
 		return nil, err
 	}
-	findings, err := l.runTrial(ctx, c)
-	if err == nil {
-		return append(findings, settings...), nil
+	if report.NoTrial != "" {
+		return report.WithoutTrial(), nil
 	}
-	if _, proven := errors.AsType[violation](err); !proven {
-		// The error says something about the set-up only if the server still answers.
-		if _, network := errors.AsType[*net.OpError](err); network || ctx.Err() != nil {
-			return nil, err
-		}
-		if _, gone := c.readSettings(ctx); gone != nil {
-			return nil, gone
-		}
-	}
-	return append([]fencelock.Finding{trialFailure(err)}, settings...), nil
+	trial, err := l.judgeTrial(ctx, c)
+	return trial.And(report).Findings, err
 }
 
-func (c Checkup) readSettings(ctx context.Context) ([]fencelock.Finding, error) {
+func (c Checkup) survey(ctx context.Context) (checkup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
-	return c.Settings(ctx)
+	if c.Survey == nil {
+		findings, err := c.Settings(ctx)
+		return checkup.Report{Findings: findings}, err
+	}
+	return c.Survey(ctx)
+}
+
+// judgeTrial returns the findings of the trial, or an error if the trial has proven nothing.
+func (l *Locker) judgeTrial(ctx context.Context, c Checkup) (checkup.Report, error) {
+	verdict := func(a checkup.Answer) (checkup.Report, error) {
+		return checkup.Run(ctx, checkup.Known(checkup.Trial, a))
+	}
+	for repeated := false; ; repeated = true {
+		passed, err := l.runTrial(ctx, c)
+		if err == nil {
+			return passed, nil
+		}
+		if broken, proven := errors.AsType[violation](err); proven {
+			return verdict(checkup.Failure(string(broken),
+				"do not lock on this server until all clients reach one primary whose writes are atomic; see the backend's page"))
+		}
+		if ctx.Err() != nil {
+			return checkup.Report{}, err
+		}
+		if explained, _ := verdict(c.explain(ctx, err)); explained.Findings != nil {
+			return explained, nil
+		}
+		if !c.interrupted(err) {
+			// The error says something about the set-up only if the server still answers.
+			if _, gone := c.survey(ctx); gone != nil {
+				return checkup.Report{}, gone
+			}
+			return verdict(checkup.Failure("locks do not work: "+err.Error(), "remove the cause of this error; the other findings may name it"))
+		}
+		// A second trial that passes must not hide a set-up that loses locks now and then.
+		if repeated || errors.Is(err, fencelock.ErrLost) {
+			return checkup.Report{}, err
+		}
+	}
+}
+
+func (c Checkup) explain(ctx context.Context, err error) checkup.Answer {
+	if c.Explain == nil {
+		return checkup.Answer{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	return c.Explain(ctx, err)
+}
+
+// interrupted reports whether err is a broken connection or a timeout.
+func (c Checkup) interrupted(err error) bool {
+	_, network := errors.AsType[*net.OpError](err)
+	known := []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, os.ErrDeadlineExceeded, context.DeadlineExceeded, errGrantExpired}
+	return network || slices.ContainsFunc(known, func(e error) bool { return errors.Is(err, e) }) || c.Interrupted != nil && c.Interrupted(err)
 }
 
 // runTrial also waits for the trial's clean-up, which goes on in the background if ctx ends.
-func (l *Locker) runTrial(ctx context.Context, c Checkup) ([]fencelock.Finding, error) {
-	if c.NewDriver == nil {
-		c.NewDriver = func(option.Set) (Driver, error) { return l.driver, nil }
-	}
-	t := newTrial(c, l.defaults)
-	findings, err := t.run(ctx)
+func (l *Locker) runTrial(ctx context.Context, c Checkup) (checkup.Report, error) {
+	t := newTrial(c, l)
+	report, err := t.run(ctx)
 	cleanedUp := make(chan struct{})
 	l.tasks.Go(func() {
 		defer close(cleanedUp)
@@ -108,18 +171,5 @@ func (l *Locker) runTrial(ctx context.Context, c Checkup) ([]fencelock.Finding, 
 	case <-cleanedUp:
 	case <-ctx.Done():
 	}
-	return findings, err
-}
-
-// trialFailure describes the error with which the trial has ended.
-func trialFailure(err error) fencelock.Finding {
-	f := fencelock.Finding{ID: "trial", Level: fencelock.LevelFailure}
-	if broken, ok := errors.AsType[violation](err); ok {
-		f.Message = string(broken)
-		f.Fix = "do not lock on this server until all clients reach one primary whose writes are atomic; see the backend's page"
-	} else {
-		f.Message = "locks do not work: " + err.Error()
-		f.Fix = "remove the cause of this error; the other findings may name it"
-	}
-	return f
+	return report, err
 }

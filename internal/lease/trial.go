@@ -11,6 +11,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/option"
 )
 
@@ -22,17 +23,17 @@ const (
 	// stepLimit bounds each step. It outlasts the locks of a trial that has crashed.
 	stepLimit = 2 * trialTTL
 
-	trialSlots = 16 // how many trials can run at once; further ones wait
-	racers     = 8
-	races      = 5
+	defaultSlots  = 16
+	defaultRacers = 8
+	races         = 5
 )
 
 // trial tries out the locks of a backend. Each of its contenders is an engine with a driver of its
 // own, so that no attempt is answered inside the process.
 type trial struct {
 	Checkup
-	settings option.Set    // of the contenders
-	usersTTL time.Duration // of the Locker that is checked
+	checked  *Locker
+	settings option.Set // of the contenders
 
 	contenders []*Locker
 	name       string
@@ -45,8 +46,9 @@ type violation string
 
 func (v violation) Error() string { return string(v) }
 
-func newTrial(c Checkup, users option.Set) *trial {
-	s := users
+func newTrial(c Checkup, checked *Locker) *trial {
+	c.Slots, c.Racers = cmp.Or(c.Slots, defaultSlots), cmp.Or(c.Racers, defaultRacers)
+	s := checked.defaults
 	s.MinToken, s.MinHold, s.Shared, s.Observers = 0, 0, false, nil
 	s.BackoffMin, s.BackoffMax = defaultBackoffMin, defaultBackoffMax
 	s.Wait = stepLimit
@@ -54,75 +56,73 @@ func newTrial(c Checkup, users option.Set) *trial {
 	if !s.Fixed(option.TTL) {
 		s.TTL = trialTTL
 	}
-	return &trial{Checkup: c, settings: s, usersTTL: users.TTL}
+	return &trial{Checkup: c, checked: checked, settings: s}
 }
 
 // run returns the findings of a trial that has passed. The caller must call close.
-func (t *trial) run(ctx context.Context) ([]fencelock.Finding, error) {
+func (t *trial) run(ctx context.Context) (none checkup.Report, err error) {
 	guard, err := t.addContender(t.settings)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
-	field := make([]*Locker, racers)
+	field := make([]*Locker, t.Racers)
 	for i := range field {
 		if field[i], err = t.addContender(t.settings); err != nil {
-			return nil, err
+			return none, err
 		}
 	}
 	slot, err := t.takeSlot(ctx, guard)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	if err = t.holdAndRenew(ctx, field[0], field[1]); err != nil {
-		return nil, err
+		return none, err
 	}
 	woken, err := t.handOver(ctx, field[0], field[1])
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	won, err := t.race(ctx, field)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	if err = releaseInTrial(ctx, slot); err != nil {
-		return nil, err
+		return none, err
 	}
-	return t.findings(won, woken), nil
+	return t.report(ctx, won, woken)
 }
 
-func (t *trial) findings(racesWon int, woken bool) []fencelock.Finding {
-	roundTrip := fmt.Sprintf("%.1f ms", t.roundTrip.Seconds()*1000)
-	findings := []fencelock.Finding{{
-		ID: "trial", Level: fencelock.LevelOK,
-		Message: fmt.Sprintf("acquired, renewed and handed over; one winner in %d races; round trip %s", racesWon, roundTrip),
-	}}
-	if t.roundTrip > t.usersTTL/10 {
-		level := fencelock.LevelWarning
-		if t.roundTrip > t.usersTTL/2 {
-			level = fencelock.LevelFailure
-		}
-		findings = append(findings, fencelock.Finding{
-			ID: "latency", Level: level,
-			Message: fmt.Sprintf("a renewal takes %s, more than a tenth of the TTL of %v, so holders can lose their locks", roundTrip, t.usersTTL),
-			Fix:     fmt.Sprintf("fencelock.TTL(%d*time.Second)", (30*t.roundTrip)/time.Second+1),
-		})
+func (t *trial) report(ctx context.Context, racesWon int, woken bool) (checkup.Report, error) {
+	roundTrip, ttl := fmt.Sprintf("%.1f ms", t.roundTrip.Seconds()*1000), t.checked.defaults.TTL
+	var latency, wakeUp checkup.Answer
+	slow := fmt.Sprintf("a renewal takes %s, more than a tenth of the TTL of %v, so holders can lose their locks", roundTrip, ttl)
+	longer := fmt.Sprintf("raise the TTL to %ds; the lock of a holder that crashes then stays taken for that long", (30*t.roundTrip)/time.Second+1)
+	switch {
+	case t.roundTrip > ttl/2:
+		latency = checkup.Failure(slow, longer)
+	case t.roundTrip > ttl/10:
+		latency = checkup.Warning(slow, longer)
 	}
 	if !woken && !t.Polls {
-		findings = append(findings, fencelock.Finding{
-			ID: "wake-up", Level: fencelock.LevelWarning,
-			Message: "the server does not wake waiters, so they poll, and get a free lock late",
-			Fix:     cmp.Or(t.WakeFix, "let the server's notifications through; see the backend's page"),
-		})
+		wakeUp = checkup.Warning("the server does not wake waiters, so they poll, and get a free lock late",
+			cmp.Or(t.WakeFix, "let the server's notifications through; see the backend's page"))
 	}
-	return findings
+	passed := checkup.Report{Findings: []fencelock.Finding{{
+		ID: checkup.Trial, Level: fencelock.LevelOK,
+		Message: fmt.Sprintf("acquired, renewed and handed over; one winner in %d races; round trip %s", racesWon, roundTrip),
+	}}}
+	measured, err := checkup.Run(ctx, checkup.Known("latency", latency), checkup.Known("wake-up", wakeUp))
+	return passed.And(measured), err
 }
 
-func (t *trial) addContender(s option.Set) (*Locker, error) {
-	d, err := t.NewDriver(s)
-	if err != nil {
-		return nil, err
+func (t *trial) addContender(s option.Set) (l *Locker, err error) {
+	d := t.checked.driver
+	if t.NewDriver != nil {
+		if d, err = t.NewDriver(s); err != nil {
+			return nil, err
+		}
 	}
-	l := New(d, s)
+	l = New(d, s)
 	t.contenders = append(t.contenders, l)
 	return l, nil
 }
@@ -142,13 +142,13 @@ func (t *trial) close() {
 // the first free slot, so that checks leave few records, however often they run.
 func (t *trial) takeSlot(ctx context.Context, l *Locker) (slot fencelock.Lock, err error) {
 	nameOf := func(i int) string { return fmt.Sprintf("fencelock-check/%d", i) }
-	for i := range trialSlots {
+	for i := range t.Slots {
 		if slot, err = tryInTrial(ctx, l, nameOf(i)); !errors.Is(err, fencelock.ErrHeld) {
 			break
 		}
 	}
 	if errors.Is(err, fencelock.ErrHeld) {
-		slot, err = l.Acquire(ctx, nameOf(rand.N(trialSlots)), fencelock.Wait(10*stepLimit))
+		slot, err = l.Acquire(ctx, nameOf(rand.N(t.Slots)), fencelock.Wait(10*stepLimit))
 	}
 	if err == nil {
 		t.name = slot.Name() + "/trial"
