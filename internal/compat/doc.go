@@ -11,7 +11,7 @@
 // After a release with a new format, add it to harness.Releases and write its fixtures. That needs
 // pg_dump and mariadb-dump:
 //
-//	go test ./internal/compat -run TestWriteFixtures/format4 -write
-//	go test ./internal/compat -run TestRecords/.*/format4/Write -write
-//	go -C s3 test ./internal/compat -run TestRecords/format4/Write -write
+//	go test ./internal/compat -run TestWriteFixtures/format5 -write
+//	go test ./internal/compat -run TestRecords/.*/format5/Write -write
+//	go -C s3 test ./internal/compat -run TestRecords/format5/Write -write
 package compat

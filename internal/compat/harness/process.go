@@ -33,6 +33,7 @@ var Releases = []Release{
 	{Format: "format1", Commit: "c550d1c"},
 	{Format: "format2", Commit: "6220475", SideBySide: true},
 	{Format: "format3", Commit: "df790f7", SideBySide: true, Records: true},
+	{Format: "format4", Commit: "5358b2a", SideBySide: true, Records: true},
 }
 
 // Program is a peer for the backends of one module.
