@@ -147,7 +147,9 @@ func example(option cli.Flag) string {
 	case *cli.IntFlag, *cli.Int64Flag:
 		return "75"
 	}
-	return map[string]string{"on": "redis://localhost:6379", "name": "nightly", "prefix": "myapp/", "token": "75"}[option.Names()[0]]
+	return map[string]string{
+		"on": "redis://localhost:6379", "name": "nightly", "prefix": "myapp/", "token": "75", "accept": "persistence",
+	}[option.Names()[0]]
 }
 
 func optionNames(c *cli.Command) []string {

@@ -37,16 +37,50 @@ func check(ctx context.Context, c *cli.Command, out *output) error {
 	if slices.ContainsFunc(findings, func(f fencelock.Finding) bool { return f.ID == "trial" && f.Level == fencelock.LevelOK }) {
 		out.withhold("") // the server has let us in
 	}
-	var verdict error
 	for _, f := range findings {
-		if f.Level == fencelock.LevelFailure || f.Level == fencelock.LevelWarning && c.Bool("strict") {
-			verdict = exit(exitUnsafe)
-		}
 		if _, err := os.Stdout.WriteString(out.finding(f)); err != nil {
 			return failure{exitFile, err}
 		}
 	}
-	return verdict
+	summary, passed := verdict(findings, c.Bool("strict"), c.StringSlice("accept"))
+	if !out.json {
+		out.print("fencelock: " + summary)
+	}
+	if !passed {
+		return exit(exitUnsafe)
+	}
+	return nil
+}
+
+// verdict says whether the findings pass, and sums them up in one line. accept has the ids whose
+// warnings pass even a strict check.
+func verdict(findings []fencelock.Finding, strict bool, accept []string) (summary string, passed bool) {
+	levels := map[fencelock.Level]int64{}
+	var failed []string
+	accepted := 0
+	for _, f := range findings {
+		levels[f.Level]++
+		switch warning := f.Level == fencelock.LevelWarning; {
+		case warning && slices.Contains(accept, f.ID):
+			accepted++
+		case warning && strict, f.Level == fencelock.LevelFailure:
+			if !slices.Contains(failed, f.ID) {
+				failed = append(failed, f.ID)
+			}
+		}
+	}
+	result := "passed"
+	if len(failed) > 0 {
+		result = "failed because of " + strings.Join(failed, ", ")
+	} else if levels[fencelock.LevelUnknown] > 0 {
+		result = "passed, but could not verify everything"
+	}
+	warnings := count(levels[fencelock.LevelWarning], "warning")
+	if accepted > 0 {
+		warnings += fmt.Sprintf(" (%d accepted)", accepted)
+	}
+	return fmt.Sprintf("check %s: %s, %s, %d unknown, %d ok", result, count(levels[fencelock.LevelFailure], "failure"),
+		warnings, levels[fencelock.LevelUnknown], levels[fencelock.LevelOK]), len(failed) == 0
 }
 
 // The table of findings has a level, an id, and a text that is wrapped.

@@ -4,6 +4,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -44,12 +45,37 @@ func TestAWarningFailsOnlyAStrictCheck(t *testing.T) {
 	require.Zero(t, code, findings)
 }
 
+func TestAnAcceptedWarningPassesAStrictCheck(t *testing.T) {
+	t.Parallel()
+	server := testserver.StartRedis(t)
+	server.Do("CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+	env := on("redis://" + server.Addr())
+	code, _, stderr := fence(t, env, "check", "--strict", "--accept", "persistence").wait()
+	require.Equal(t, exitUnsafe, code, stderr)
+	require.Regexp(t, `^fencelock: check failed because of eviction: 0 failures, 2 warnings \(1 accepted\), 0 unknown, \d+ ok\n$`, stderr)
+
+	code, findings := checked(t, env, "--strict", "--accept", "persistence", "--accept", "eviction")
+	require.Zero(t, code, findings)
+	require.Equal(t, fencelock.LevelWarning, findings["persistence"].Level, "it is still printed")
+}
+
+func TestTheVerdictPointsOutWhatIsUnknown(t *testing.T) {
+	t.Parallel()
+	server := testserver.StartRedis(t)
+	server.Do("ACL", "SETUSER", "job", "on", ">zqzq", "~*", "&*", "+@all", "-config", "-info")
+	code, stdout, stderr := fence(t, on("redis://job:zqzq@"+server.Addr()), "check", "--strict").wait()
+	require.Zero(t, code, stdout)
+	lines := func(level string) int { return strings.Count("\n"+stdout, "\n"+level+" ") }
+	require.Equal(t, fmt.Sprintf("fencelock: check passed, but could not verify everything: 0 failures, 0 warnings, %d unknown, %d ok\n",
+		lines("unknown"), lines("ok")), stderr)
+}
+
 func TestAFailureFailsTheCheck(t *testing.T) {
 	t.Parallel()
 	server := testserver.StartRedis(t)
 	server.Do("ACL", "SETUSER", "job", "on", ">zqzq", "~*", "&*", "+@all", "-time")
-	code, findings := checked(t, on("redis://job:zqzq@"+server.Addr()))
-	require.Equal(t, exitUnsafe, code)
+	code, findings := checked(t, on("redis://job:zqzq@"+server.Addr()), "--accept", "trial")
+	require.Equal(t, exitUnsafe, code, "--accept is only for warnings")
 	require.Equal(t, fencelock.LevelFailure, findings["trial"].Level)
 }
 

@@ -125,8 +125,17 @@ Each finding has a level, an id, what can happen, and the fix:
    unknown   the server does not tell; the fix says what to look up
    ok        verified
 
-The exit code is 0, or 1 after a failure; with --strict also after a warning. It is 69 if the
-server cannot be reached. docs/production.md has what the check cannot see.`
+Without --json, a last line on the standard error gives the verdict and counts the levels.
+
+The exit code is 0, or 1 after a failure. With --strict, it is also 1 after a warning. It is 69 if
+the server cannot be reached. An unknown never fails the check, so read its fix.
+
+If you have decided to live with a warning, give its id to --accept. The warning is still printed,
+but no longer fails --strict. A failure with that id still fails the check.
+
+   fencelock check --strict --accept persistence
+
+docs/production.md lists what the check cannot see.`
 
 const aboutList = `Prints the name, the holder, the time of the grant, the time until expiry and the number of
 waiters of each lock that is held. A dash stands for what the server does not know. With BEGINNING,

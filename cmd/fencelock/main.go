@@ -152,7 +152,8 @@ func newApp(out *output, ops *operands) *cli.Command {
 			HideHelpCommand: true,
 			OnUsageError:    usageError,
 			Flags: slices.Concat([]cli.Flag{onFlag(), prefixFlag(), ttlFlag(), retentionFlag(), timeoutFlag(surveyTimeout),
-				&cli.BoolFlag{Name: "strict", Usage: "exit with 1 after a warning, too", HideDefault: true}}, common(out)),
+				&cli.BoolFlag{Name: "strict", Usage: "exit with 1 after a warning, too", HideDefault: true},
+				&cli.StringSliceFlag{Name: "accept", Usage: "let warnings with this `ID` pass --strict; may be repeated", HideDefault: true}}, common(out)),
 			Action: func(ctx context.Context, c *cli.Command) error { return check(ctx, c, out) },
 		}, {
 			Name:            "list",
