@@ -3,8 +3,10 @@
 --
 -- KEYS: fence, and for Fence.Get the key to read
 -- ARGV: token
+--
+-- Replies: the error STALE TOKEN, or a list with OK or the value of the key (see replyIn in fence.go)
 local token, claimed = ARGV[1], redis.call('HGET', KEYS[1], 'claimed')
 if claimed and (#token < #claimed or #token == #claimed and token < claimed) then return redis.error_reply('STALE ' .. claimed) end
 if token ~= claimed then redis.call('HSET', KEYS[1], 'claimed', token) end
-if KEYS[2] then return redis.call('GET', KEYS[2]) end
-return 'OK'
+if KEYS[2] then return {redis.call('GET', KEYS[2])} end
+return {'OK'}

@@ -254,6 +254,16 @@ func TestWhileASlotMoves(t *testing.T) {
 		release(t, receive(t, got))
 	})
 
+	t.Run("the fence says that TRYAGAIN has arrived", func(t *testing.T) {
+		f, key := newFence(t, dialCluster(t, c)), "{f}:data"
+		require.NoError(t, f.Admit(long(t), "f", 1))
+		defer c.BeginMove(key, c.Node(key), otherNode(c, key))()
+		err := f.Set(long(t), "f", 1, key, "x")
+		require.ErrorContains(t, err, "TRYAGAIN")
+		require.ErrorContains(t, err, "may have run")
+		require.NotContains(t, err.Error(), "did not arrive")
+	})
+
 	// With MinReplicas, we talk to the master ourselves, so the client does not follow these.
 	t.Run("Acquire waits after ASK and MOVED", func(t *testing.T) {
 		l, from := open(t, dialCluster(t, c), redis.MinReplicas(1, 20*time.Millisecond)), c.Node("fencelock/b")

@@ -173,8 +173,7 @@ func (d *driver) Renew(ctx context.Context, rs []lease.Request, gs []lease.Grant
 	}
 }
 
-// Release implements lease.Driver. The server recognises a repeated release only among the last 32,
-// and a busy name has that many within a short stall. So the call is not repeated for a mere delay.
+// Release implements lease.Driver.
 func (d *driver) Release(ctx context.Context, r lease.Request, g lease.Grant) error {
 	mayHaveDuplicate := stateOfGrant(g).mayHaveDuplicate
 	if r.Shared {
@@ -184,7 +183,7 @@ func (d *driver) Release(ctx context.Context, r lease.Request, g lease.Grant) er
 	if mayHaveDuplicate {
 		keys = append(keys, d.cancelledKey(r))
 	}
-	res := d.node.RunPatiently(ctx, releaseScript.Call(keys, owner(r.Attempt, g.First), d.retention))
+	res := d.node.Run(ctx, releaseScript.Call(keys, owner(r.Attempt, g.First), d.retention))
 	return final(res, leaseError(res, "released"))
 }
 
@@ -195,7 +194,7 @@ func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left 
 		keys = append(keys, d.cancelledKey(r))
 	}
 	ms := strconv.FormatInt(left.Milliseconds()+1, 10) // rounded up
-	res := d.node.RunPatiently(ctx, keepScript.Call(keys, owner(r.Attempt, g.First), ms, d.retention))
+	res := d.node.Run(ctx, keepScript.Call(keys, owner(r.Attempt, g.First), ms, d.retention))
 	if words, err := res.Words(1); err == nil && words[0] == "lost" {
 		return d.Release(ctx, r, g) // finds out whether an earlier call has released the lock
 	}

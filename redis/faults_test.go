@@ -129,8 +129,7 @@ func TestEachRequestFailsInTurn(t *testing.T) {
 							}
 							return err
 						}))
-						// The wrapper has no direct path, whose repetition would hide some faults from the driver.
-						l := open(t, struct{ redis.Client }{client}, fencelock.TTL(5*time.Minute))
+						l := open(t, client, fencelock.TTL(5*time.Minute))
 						story(trial{T: t, s: s, l: l, other: other, name: t.Name()})
 						require.NoError(t, l.Close(long(t)))
 						key := "fencelock/" + t.Name()

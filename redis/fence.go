@@ -44,7 +44,7 @@ type Fence struct {
 const hashTagsKey option.Key = "redis.RequireHashTags"
 
 // RequireHashTags makes a [Fence] refuse a key whose hash tag is not that of the fence. Use it behind
-// a sharding proxy, such as twemproxy or Envoy, and turn hash tags on there. A proxy runs a script on
+// a sharding proxy, such as Envoy, and turn hash tags on there. A proxy runs a script on
 // the shard of its first key, so it would write any other key to a shard where no reader looks, and
 // report success. A cluster client needs no such option. RequireHashTags is for [NewFence] only.
 func RequireHashTags() fencelock.Option {
@@ -86,8 +86,9 @@ func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error
 // write through the fence, so the value is still current when you write. If t is too low, Get reads
 // nothing and the error is a [*fencelock.StaleError].
 //
-// The result is that of go-redis's Get. If the key is missing, the error is redis.Nil, and t has
-// been admitted all the same. Get does not count as a write for [Fence.Strict].
+// The result is that of go-redis's Get. The error matches redis.Nil only if the server has said
+// that the key is missing, and then t has been admitted all the same. Get does not count as a write
+// for [Fence.Strict].
 func (f *Fence) Get(ctx context.Context, name string, t fencelock.Token, key string) *goredis.StringCmd {
 	return goredis.NewStringResult(f.get(ctx, name, t, key))
 }
@@ -156,18 +157,31 @@ func (f *Fence) write(ctx context.Context, s *redisnode.Script, name string, t f
 func (f *Fence) result(name string, t fencelock.Token, res redisnode.Result) (any, error) {
 	switch err, reply := res.Err, redisnode.ServerText(res.Err); {
 	case err == nil:
-		return res.Value, nil
+		return replyIn(name, res)
 	case strings.HasPrefix(reply, "STALE "):
 		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply)}
 	case strings.HasPrefix(reply, "WRITTEN "):
 		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply) + 1}
-	case errors.Is(err, goredis.Nil): // the script has returned nothing
-		return nil, err
 	case res.Unsent, redisnode.IsAnswer(err):
 		return nil, fmt.Errorf("fencelock: fence %q: %w", name, err)
+	case reply != "": // such as TRYAGAIN, which may answer a repetition by the client
+		return nil, fmt.Errorf("fencelock: fence %q: the server refuses the call for now, but may have run an earlier copy of it: %w", name, err)
 	default:
 		return nil, fmt.Errorf("fencelock: fence %q: the server may have run the call, but its reply did not arrive: %w", name, err)
 	}
+}
+
+// replyIn unpacks the list in which the scripts of the fence return their reply. Only the list proves
+// that the server has said "nothing"; see [redisnode.Script].
+func replyIn(name string, res redisnode.Result) (any, error) {
+	list, ok := res.Value.([]any)
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("fencelock: fence %q: %w", name, res.Unexpected())
+	case len(list) == 0 || list[0] == nil:
+		return nil, goredis.Nil
+	}
+	return list[0], nil
 }
 
 // lastToken returns the token at the end of an error of the fence's scripts.

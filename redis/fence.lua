@@ -4,6 +4,8 @@
 -- ARGV: token; write, or strict if each token may write only once; the number of this call; the numbers of all calls that the same
 --       Fence is waiting for; then those of the write
 --
+-- Replies: an error, or a list with the reply of the write (see replyIn in fence.go)
+--
 -- The fence is a hash. Its fields are claimed, the greatest token admitted, and written, the greatest token that has
 -- written.
 
@@ -26,8 +28,10 @@ local latest = packed and codec.unpack(packed) or {number = 0, open = '', replie
 -- abandoned reports whether the Fence had stopped waiting for call n when it made its latest call.
 local function abandoned(n) return n <= latest.number and not string.find(latest.open, ' ' .. n .. ' ', 1, true) end
 
+local function listed(reply) return type(reply) == 'table' and type(reply.err) == 'string' and reply or {reply} end
+
 for _, call in ipairs(latest.replies) do
-  if call.number == number and call.token == token then return call.reply end
+  if call.number == number and call.token == token then return listed(call.reply) end
 end
 -- Two copies of a process, for example from a snapshot of a virtual machine, use the same numbers, but different tokens.
 if latest.token ~= token then latest.token, latest.number = token, 0 end
@@ -58,4 +62,4 @@ for _, call in ipairs(latest.replies) do
 end
 latest.replies = replies
 redis.call('SET', calls, codec.pack(latest), 'PX', 300000)
-return reply
+return listed(reply)

@@ -88,9 +88,8 @@ func TestTheFencedJobTakesFourRoundTrips(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
-	// The wrapper has no direct path, which would repeat a request after 40 ms on a busy machine.
-	client := struct{ redis.Client }{dial(t, p.Addr(), patient)}
-	// With a Holder, a lock that such a machine holds for 100 ms would send a renewal to store it.
+	client := dial(t, p.Addr(), patient)
+	// With a Holder, a lock that a busy machine holds for 100 ms would send a renewal to store it.
 	l, f := open(t, client, fencelock.TTL(time.Hour), fencelock.Holder("")), newFence(t, client)
 	job := func(name string) {
 		key := "{" + name + "}:value"

@@ -185,30 +185,21 @@ func TestAnAbandonedWriteDoesNotComeBack(t *testing.T) {
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	client := dial(t, p.Addr(), func(o *goredis.Options) { o.ReadTimeout = 2 * time.Second }) // only for the disturbed copy
-	for i, c := range []struct {
-		client  redis.Client
-		disturb func(testserver.Match) *testserver.Trap
-		copies  int // of the first write, at least
-	}{
-		{client, p.Hold, 1},
-		{client, p.DropReply, 1},
-		{struct{ redis.Client }{client}, p.Hold, 2}, // calls of unknown clients run in the background, so the client sends them again
-		{struct{ redis.Client }{client}, p.DropReply, 2},
-	} {
-		f := newFence(t, c.client)
+	for i, disturb := range []func(testserver.Match) *testserver.Trap{p.Hold, p.DropReply} {
+		f := newFence(t, client)
 		require.NoError(t, f.Set(long(t), "n", 1, "data", "v0")) // loads the script
 		first, second := fmt.Sprint("first ", i), fmt.Sprint("second ", i)
 		before := s.Calls("EVALSHA")
 		ctx, cancel := context.WithCancel(context.Background())
-		trap := c.disturb(testserver.CancelAtScript(cancel))
+		trap := disturb(testserver.CancelAtScript(cancel))
 		err := f.Set(ctx, "n", 1, "data", first)
 		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, fencelock.ErrStale)
 		trap.Wait()
 		require.NoError(t, f.Set(long(t), "n", 1, "data", second))
-		eventually(t, func() bool { return s.Calls("EVALSHA") >= before+c.copies }, "all but the held copy have arrived")
+		eventually(t, func() bool { return s.Calls("EVALSHA") >= before+2 }, "all but the held copy have arrived")
 		trap.Release()
-		eventually(t, func() bool { return s.Calls("EVALSHA") >= before+c.copies+1 }, "all have arrived")
+		eventually(t, func() bool { return s.Calls("EVALSHA") >= before+3 }, "all have arrived")
 		require.Equal(t, second, s.Do("GET", "data"))
 	}
 }
@@ -219,7 +210,7 @@ func TestAnAbandonedWriteDoesNotComeBackDuringAnother(t *testing.T) {
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
 	client := dial(t, p.Addr(), func(o *goredis.Options) { o.ReadTimeout = time.Minute }) // so that it sends each write once
-	f := newFence(t, struct{ redis.Client }{client})
+	f := newFence(t, client)
 	require.NoError(t, f.Set(long(t), "n", 1, "data", "v0")) // loads the script
 
 	trap := p.Hold(testserver.Named("EVALSHA"))

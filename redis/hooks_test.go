@@ -85,6 +85,36 @@ func renames(ctx context.Context, cmds []goredis.Cmder, next func(context.Contex
 	return next(ctx)
 }
 
+// spreads does what go-redis 9.14.0 does: it sets the error of a pipeline's first command on each
+// command that has none (go-redis#3527).
+func spreads(ctx context.Context, cmds []goredis.Cmder, next func(context.Context) error) error {
+	err := next(ctx)
+	for _, cmd := range cmds {
+		if cmd.Err() == nil {
+			cmd.SetErr(cmds[0].Err())
+		}
+	}
+	return err
+}
+
+// A copy of the client would lack this hook in every version of go-redis, because it comes late.
+func TestAHookSeesEveryCall(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	client := dial(t, s.Addr(), patient)
+	l, f := open(t, client), newFence(t, client)
+	var seen atomic.Int64
+	client.AddHook(around(func(ctx context.Context, cmds []goredis.Cmder, next func(context.Context) error) error {
+		seen.Add(int64(len(cmds)))
+		return next(ctx)
+	}))
+	for range 50 {
+		require.NoError(t, addTen(long(t), l, f, "n", "total"))
+	}
+	require.NoError(t, l.Close(long(t)))
+	require.EqualValues(t, s.Calls("EVAL", "EVALSHA"), seen.Load())
+}
+
 func TestLookingAtACommandChangesNothing(t *testing.T) {
 	t.Parallel()
 	client := dial(t, testserver.SharedRedis(t).Addr())

@@ -94,10 +94,8 @@ import (
 // It should have timeouts, because they limit how long a request goes on in the background when its
 // context has ended.
 //
-// Add hooks before you call New; those that are added later miss some requests. A hook must obey its
-// context, and wrap errors with %w. It sees a timeout when a server that was quick takes more than
-// 40 ms; the request is then sent again with the client's own timeouts. The commands are EVALSHA and
-// EVAL, and a PING before the first one and after an outage.
+// Its hooks see every command, and must wrap errors with %w. The commands are EVALSHA and EVAL, and
+// a PING before the first one and after an outage.
 type Client interface {
 	Process(ctx context.Context, cmd goredis.Cmder) error
 	Pipeline() goredis.Pipeliner

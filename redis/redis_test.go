@@ -158,11 +158,8 @@ func TestALockOnANewNameCostsTwoRoundTrips(t *testing.T) {
 	client := dial(t, testserver.SharedRedis(t).Addr(), patient)
 	var requests atomic.Int32
 	client.AddHook(around(func(ctx context.Context, _ []goredis.Cmder, next func(context.Context) error) error {
-		err := next(ctx)
-		if !os.IsTimeout(err) { // on a busy machine, a call with the short timeout is made again
-			requests.Add(1)
-		}
-		return err
+		requests.Add(1)
+		return next(ctx)
 	}))
 	l := open(t, client, fencelock.Prefix(testserver.Prefix(t)), fencelock.Holder("")) // else it is sent after 100 ms
 	cycle(t, l, "loads the scripts")

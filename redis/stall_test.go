@@ -11,7 +11,6 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/redis"
 )
 
 // A reply that waits in the network looks to the client like a stall of its own process.
@@ -22,17 +21,11 @@ func TestAStallDuringAReleaseIsNoLoss(t *testing.T) {
 	l := open(t, dial(t, p.Addr(), patient), fencelock.TTL(time.Minute), fencelock.Holder(""))
 	other := open(t, dial(t, s.Addr(), patient))
 	cycle(t, l, "loads the script for MinHold", fencelock.MinHold(time.Hour))
-	keep := []fencelock.Option{fencelock.MinHold(30 * time.Millisecond)}
-	for i, opts := range [][]fencelock.Option{nil, nil, nil, nil, keep, keep} {
-		for range 3 { // only a server that has been quick gets calls with a short timeout
-			cycle(t, l, "n")
-		}
+	for _, opts := range [][]fencelock.Option{nil, {fencelock.MinHold(30 * time.Millisecond)}} {
+		cycle(t, l, "n")
 		lock := acquire(t, l, "n", opts...)
 		p.Freeze(testserver.ToClient)
 		released, ctx := make(chan error, 1), long(t)
-		if i%2 == 1 {
-			ctx = context.WithoutCancel(ctx) // as in WithLock; the release takes another path then
-		}
 		go func() { released <- lock.Release(ctx) }()
 		for range 40 { // more than the server lists
 			cycle(t, other, "n")
@@ -78,8 +71,7 @@ func TestAWaiterOutlivesARequestWithoutReply(t *testing.T) {
 			s := testserver.StartRedis(t)
 			p := testserver.NewRedisProxy(t, s.Addr())
 			client := dial(t, p.Addr(), func(o *goredis.Options) { o.ReadTimeout = -1 })
-			// The wrapper has no direct path, whose short timeout would end the silence.
-			l := open(t, struct{ redis.Client }{client}, fencelock.TTL(3*time.Second))
+			l := open(t, client, fencelock.TTL(3*time.Second))
 			t.Cleanup(func() { _ = client.Close() }) // first, to end the read that hangs
 			lock := acquire(t, open(t, dial(t, s.Addr())), "n")
 			got := make(chan result, 1)

@@ -2,6 +2,7 @@ package redisnode
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -173,15 +174,20 @@ func (b *batcher) roundTrip(batch []*request) bool {
 		var again []*request
 		for i, r := range batch {
 			value, err := cmds[i].Result()
-			if value == nil && err == nil {
+			switch {
+			case value == nil && err == nil:
 				err = failed // a pipeline that gets no connection does not set the errors of its commands
+			case value != nil && len(batch) > 1 && (isReply(err) || errors.Is(err, redis.Nil)):
+				// go-redis 9.14.0 copies the server's reply to the first command of a pipeline, if that is
+				// an error, to those that succeeded (go-redis#3527). Any other error stays, because the
+				// value may have broken off.
+				err = nil
 			}
 			if r.needsText(err) || len(batch) > 1 && r.mayFindPrimary(err) {
 				again = append(again, r)
 				continue
 			}
 			served = served && isServed(err)
-			n.direct.quick.Store(isReply(err) && time.Since(r.sentAt) < quickReply)
 			n.finish(r, value, err)
 		}
 		batch = again

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha1"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"math"
 	"strconv"
@@ -12,11 +13,11 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/fencelock/fencelock/internal/option"
 )
 
 // Script is a Lua script. It must be idempotent, because the client may send a call several times.
+// It must not return nil, because redis.Nil does not prove that the server has replied: a dialer
+// fails with it while no sentinel knows the name of the primary.
 type Script struct {
 	text, hash any // strings, converted once for all commands
 }
@@ -51,7 +52,7 @@ func (c Call) firstKey() string { return c.words[0].(string) }
 // Result says how a call ended.
 type Result struct {
 	Value  any
-	Err    error     // of the client or the server, or that of the caller's context
+	Err    error     // of the client, the server or the caller's context; never matches redis.Nil
 	SentAt time.Time // just before the client got the call for the first time
 	Unsent bool      // the call has failed and cannot have reached the server, nor will it
 
@@ -92,22 +93,6 @@ func Millis(s string) time.Duration {
 // Run makes one call. It returns when the call has ended or when ctx ends.
 func (n *Node) Run(ctx context.Context, c Call) Result {
 	r := n.newRequest(ctx, c)
-	if ctx.Err() == nil && n.runDirectly(r, n.direct.client) {
-		return r.result
-	}
-	if ctx.Err() == nil {
-		n.submit(r)
-	}
-	return r.wait(ctx)
-}
-
-// RunPatiently is like Run, which may send a call again if its reply, or this process, is 40 ms late.
-// It waits as long as the client does. Use it if the answer to a repeated call may be less exact.
-func (n *Node) RunPatiently(ctx context.Context, c Call) Result {
-	r := n.newRequest(ctx, c)
-	if ctx.Err() == nil && option.EndsOnlyAtDeadline(ctx) && n.runDirectly(r, n.direct.patient) {
-		return r.result
-	}
 	if ctx.Err() == nil {
 		n.submit(r)
 	}
@@ -174,7 +159,7 @@ func (r *request) wait(ctx context.Context) Result {
 	}
 }
 
-// surelySentOnce is less than directTimeout, and than any sensible ReadTimeout of a client. So a reply that comes sooner
+// surelySentOnce is less than any sensible ReadTimeout of a client. So a reply that comes sooner
 // cannot follow a repetition after a timeout.
 const surelySentOnce = 30 * time.Millisecond
 
@@ -184,6 +169,9 @@ func (n *Node) finish(r *request, value any, err error) {
 	}
 	if err != nil && begins(err, tooLongWithoutPassword) { // the server has got its password since the PING
 		err = fmt.Errorf("NOAUTH the server requires a password: %w", err)
+	}
+	if errors.Is(err, redis.Nil) { // see Script; our callers would take it for a missing key
+		err = errors.New("the client failed with an empty reply; behind Sentinel, check the MasterName: " + err.Error())
 	}
 	r.result.Value, r.result.Err, r.result.SentAt = value, err, r.sentAt
 	r.result.Repeated = r.maybeSent.Load() && time.Since(r.sentAt) > surelySentOnce

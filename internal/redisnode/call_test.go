@@ -1,6 +1,7 @@
 package redisnode
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +13,10 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -97,6 +100,77 @@ func TestAnErrorBelongsToOneCall(t *testing.T) {
 	require.Equal(t, "b", results[2].Value)
 }
 
+// spreading does what go-redis 9.14.0 does: it sets the error of a pipeline's first command on each
+// command that has none (go-redis#3527).
+type spreading struct{}
+
+func (spreading) DialHook(next redis.DialHook) redis.DialHook          { return next }
+func (spreading) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+
+func (spreading) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		err := next(ctx, cmds)
+		for _, cmd := range cmds {
+			if cmd.Err() == nil && cmd.Name() == "evalsha" {
+				cmd.SetErr(cmds[0].Err())
+			}
+		}
+		return err
+	}
+}
+
+func TestACallDoesNotInheritTheErrorOfAnother(t *testing.T) {
+	t.Parallel()
+	client := dial(t, testserver.StartRedis(t).Addr())
+	client.AddHook(spreading{})
+	n := open(t, client)
+	for name, text := range map[string]string{
+		"Nil": `return nil`, "STALE": `return redis.error_reply('STALE 9')`, "NOSCRIPT": `return 1`,
+	} {
+		first, key := NewScript(text), []string{name}
+		if name != "NOSCRIPT" {
+			require.Error(t, n.Run(long(t), first.Call(key)).Err)
+		}
+		require.NoError(t, n.Run(long(t), incr.Call(key)).Err)
+		r := n.RunAll(long(t), []Call{first.Call(key), incr.Call(key)})[1]
+		assert.NoError(t, r.Err, name)
+		assert.EqualValues(t, 2, r.Value, "%s: the call runs once", name)
+	}
+}
+
+// go-redis gives a command whose reply breaks off an empty value beside its error.
+func TestAReplyThatBreaksOffIsAnError(t *testing.T) {
+	t.Parallel()
+	var short atomic.Bool
+	n := open(t, dial(t, testserver.SharedRedis(t).Addr(), func(o *redis.Options) {
+		o.MaxRetries = -1
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+			return breaking{conn, &short}, err
+		}
+	}))
+	call := echo.Call([]string{"k"}, "a long value")
+	require.NoError(t, n.Run(long(t), call).Err)
+	short.Store(true)
+	for _, r := range n.RunAll(long(t), []Call{call, call}) {
+		require.Error(t, r.Err)
+	}
+}
+
+// breaking is a connection that ends within a value as soon as short is set.
+type breaking struct {
+	net.Conn
+	short *atomic.Bool
+}
+
+func (c breaking) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if i := bytes.Index(p[:n], []byte("value")); i >= 0 && c.short.Load() {
+		return i, c.Close()
+	}
+	return n, err
+}
+
 // After a planned failover behind a name, go-redis notices only from the first reply of a pipeline that it must connect again.
 func TestEveryCallOfAPipelineFindsTheNewPrimary(t *testing.T) {
 	t.Parallel()
@@ -124,7 +198,7 @@ func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewRedisProxy(t, s.Addr())
-	n := open(t, struct{ Client }{dial(t, p.Addr())}) // so that all calls take the usual way
+	n := open(t, dial(t, p.Addr()))
 	ctx := long(t)
 
 	p.Cut()
@@ -139,7 +213,7 @@ func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
 	// The call is sent, then the connection is cut, and the client's retries find no server. So its error is that no
 	// connection could be made, and yet the script may have run.
 	p.Heal()
-	eventually(t, func() bool { return n.Run(ctx, echo.Call([]string{"k"}, "x")).Err == nil }, "the client dials again")
+	testlock.Eventually(t, func() bool { return n.Run(ctx, echo.Call([]string{"k"}, "x")).Err == nil }, "the client dials again")
 	trap := p.Hold(testserver.Named("EVALSHA"))
 	result := make(chan Result, 1)
 	go func() { result <- n.Run(ctx, echo.Call([]string{"k"}, "x")) }()
@@ -151,7 +225,7 @@ func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
 	require.False(t, r.Unsent, "%v", r.Err)
 	require.True(t, n.Run(ctx, echo.Call([]string{"k"}, "x")).Unsent, "the server is known to be away")
 	p.Heal()
-	eventually(t, func() bool { return n.Run(ctx, echo.Call([]string{"k"}, "x")).Err == nil }, "the client dials again")
+	testlock.Eventually(t, func() bool { return n.Run(ctx, echo.Call([]string{"k"}, "x")).Err == nil }, "the client dials again")
 
 	// The server has refused the hash, and the caller leaves while the text is on its way.
 	for range 2 {
@@ -167,30 +241,14 @@ func TestUnsentIsOnlyWhatWasNeverSent(t *testing.T) {
 	}
 }
 
-// A call in the goroutine of its caller has been sent, even if the caller leaves while the call waits to be made again.
-func TestACallWithAShortTimeoutMayHaveBeenSent(t *testing.T) {
+func TestOnlyTheFirstCallNeedsAPing(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
-	p := testserver.NewRedisProxy(t, s.Addr())
-	n := open(t, dial(t, p.Addr()))
-	for range 5 {
-		eventually(t, func() bool {
-			return n.Run(long(t), echo.Call([]string{"k"}, "x")).Err == nil && n.direct.quick.Load()
-		}, "the server is quick")
-		eventually(t, func() bool {
-			return !n.only.busy() && n.direct.client.PoolStats().IdleConns > 0
-		}, "the next call can run in this goroutine")
-		ctx, cancel := context.WithCancel(context.Background())
-		trap := p.Hold(testserver.CancelAtScript(cancel))
-		start := time.Now()
-		r := n.Run(ctx, echo.Call([]string{"k"}, "x"))
-		require.ErrorIs(t, r.Err, context.Canceled)
-		require.False(t, r.Unsent)
-		require.Less(t, time.Since(start), time.Second)
-		require.False(t, n.direct.quick.Load(), "the next call does not wait in this goroutine")
-		trap.Release()
+	n, before := open(t, dial(t, s.Addr())), s.Calls("PING")
+	for range 10 {
+		require.NoError(t, n.Run(long(t), echo.Call([]string{"k"}, "x")).Err)
 	}
-	require.NoError(t, n.Wait(long(t)))
+	require.Equal(t, 1, s.Calls("PING")-before)
 }
 
 func TestCallsEndWithTheirContext(t *testing.T) {

@@ -71,9 +71,7 @@ func IsFinal(err error) bool {
 }
 
 // isReply reports whether a command that ended with err got a reply.
-func isReply(err error) bool {
-	return err == nil || errors.Is(err, redis.Nil) || ServerText(err) != ""
-}
+func isReply(err error) bool { return err == nil || ServerText(err) != "" }
 
 // isServed reports whether a command that ended with err has found the server that has its keys.
 func isServed(err error) bool {

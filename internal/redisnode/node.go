@@ -11,8 +11,11 @@
 //
 // go-redis does not interrupt a read when a context ends. So a goroutine of the Node talks to the client, and the
 // caller waits for the result or for the end of its context. A call whose caller has left goes on in the
-// background, until the client gives up. Calls that are made at the same time share a pipeline, see batcher. Only when
-// nothing else is under way does the caller talk to the client itself, see direct.
+// background, until the client gives up. Calls that are made at the same time share a pipeline, see batcher.
+//
+// Every command goes through the user's own client, never through a copy such as that of
+// Client.WithTimeout. What a copy shares with its original differs between versions of go-redis:
+// in some it has no hooks.
 //
 // # What we know when a call fails
 //
@@ -64,7 +67,6 @@ type Node struct {
 	cluster  clusterClient // nil if the client is not one
 	sentinel bool          // the cluster client has only one master, which sentinels name
 	only     *batcher      // of a client that is no cluster client
-	direct   direct
 
 	pingEvery time.Duration // of a subscription; tests shorten it
 
@@ -86,12 +88,11 @@ func New(client Client) (*Node, error) {
 	n := &Node{client: client, pingEvery: pingEvery, sentinel: isSentinelClient(client), masters: make(map[string]*batcher)}
 	n.only = newBatcher(n)
 	n.cluster, _ = client.(clusterClient)
-	n.direct.init(client)
 	return n, nil
 }
 
 // madeBy reports whether f is a closure that the given function of go-redis has made. Nothing else
-// tells what kind of client we have. If the name changes, we only lose speed or a feature.
+// tells what kind of client we have. If the name changes, we only lose a feature.
 func madeBy[F any](f F, function string) bool {
 	name := runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name()
 	return strings.HasPrefix(name, "github.com/redis/go-redis/") && strings.Contains(name, "."+function+".")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -33,10 +34,8 @@ func (b *inbox) has(want ...string) func() bool {
 	}
 }
 
-func eventually(t *testing.T, f func() bool, what string) {
-	t.Helper()
-	require.Eventually(t, f, 20*time.Second, 5*time.Millisecond, what)
-}
+// channel is long enough for every version of go-redis; see Subscribe.
+const channel = "a channel"
 
 func TestSubscribeReturnsWhenTheServerKnowsIt(t *testing.T) {
 	t.Parallel()
@@ -44,14 +43,14 @@ func TestSubscribeReturnsWhenTheServerKnowsIt(t *testing.T) {
 	n := open(t, dial(t, s.Addr()))
 	for i := range 50 {
 		var b inbox
-		stop, err := n.Subscribe(long(t), "c", b.receive)
+		stop, err := n.Subscribe(long(t), channel, b.receive)
 		require.NoError(t, err)
-		require.EqualValues(t, 1, s.Do("PUBLISH", "c", fmt.Sprint(i)))
-		eventually(t, b.has(fmt.Sprint(i)), "the message arrives")
+		require.EqualValues(t, 1, s.Do("PUBLISH", channel, fmt.Sprint(i)))
+		testlock.Eventually(t, b.has(fmt.Sprint(i)), "the message arrives")
 		stop()
 		stop()
 		require.NoError(t, n.Wait(long(t)))
-		eventually(t, func() bool { return s.Do("PUBLISH", "c", "x") == int64(0) }, "the connection is closed")
+		testlock.Eventually(t, func() bool { return s.Do("PUBLISH", channel, "x") == int64(0) }, "the connection is closed")
 	}
 }
 
@@ -61,16 +60,16 @@ func TestSubscriptionsSurviveTheirConnection(t *testing.T) {
 	p := testserver.NewProxy(t, s.Addr())
 	n := open(t, dial(t, p.Addr()))
 	var b inbox
-	stop, err := n.Subscribe(long(t), "c", b.receive)
+	stop, err := n.Subscribe(long(t), channel, b.receive)
 	require.NoError(t, err)
 	p.Cut()
 	p.Heal()
-	eventually(t, b.has(""), "an empty message says that others may have been missed")
-	require.EqualValues(t, 1, s.Do("PUBLISH", "c", "x"))
-	eventually(t, b.has("", "x"), "messages arrive again")
+	testlock.Eventually(t, b.has(""), "an empty message says that others may have been missed")
+	require.EqualValues(t, 1, s.Do("PUBLISH", channel, "x"))
+	testlock.Eventually(t, b.has("", "x"), "messages arrive again")
 
 	s.Restart()
-	eventually(t, b.has("", "x", ""), "also after a restart")
+	testlock.Eventually(t, b.has("", "x", ""), "also after a restart")
 	stop()
 	require.NoError(t, n.Wait(long(t)))
 }
@@ -82,13 +81,13 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 	n := open(t, dial(t, p.Addr()))
 	n.pingEvery = time.Second
 	var b inbox
-	stop, err := n.Subscribe(long(t), "c", b.receive)
+	stop, err := n.Subscribe(long(t), channel, b.receive)
 	require.NoError(t, err)
 	p.Drop(testserver.Both)
 	require.Eventually(t, func() bool { return p.Conns() > 1 }, 10*pingEvery, 50*time.Millisecond, "a second connection")
 	p.Heal()
-	eventually(t, func() bool { return !b.has()() }, "messages may have been missed")
-	require.EqualValues(t, 1, s.Do("PUBLISH", "c", "x"))
+	testlock.Eventually(t, func() bool { return !b.has()() }, "messages may have been missed")
+	require.EqualValues(t, 1, s.Do("PUBLISH", channel, "x"))
 	stop()
 	require.NoError(t, n.Wait(long(t)))
 }
@@ -101,14 +100,14 @@ func TestSubscribeReturnsTheServersError(t *testing.T) {
 	ignore := func(string) {}
 
 	p.Cut()
-	_, err := n.Subscribe(long(t), "c", ignore)
+	_, err := n.Subscribe(long(t), channel, ignore)
 	require.ErrorContains(t, err, "refused")
 	p.Heal()
 
 	s.Do("ACL", "SETUSER", "default", "resetchannels", "&good*")
 	_, err = n.Subscribe(long(t), "bad", ignore)
 	require.ErrorContains(t, err, "NOPERM")
-	stop, err := n.Subscribe(long(t), "good", ignore)
+	stop, err := n.Subscribe(long(t), "good channel", ignore)
 	require.NoError(t, err)
 	stop()
 
