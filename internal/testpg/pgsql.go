@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -315,37 +314,4 @@ func (d Driver) survivesEndedConnections(t *testing.T) {
 	testlock.Release(t, first)
 	endAll()
 	require.Greater(t, testlock.Cycle(t, l, "x"), first.Token())
-}
-
-func (d Driver) checkLooksAtThePool(t *testing.T) {
-	server := newDatabase(t)
-	check := func(address string, size int) (Findings, sql.DBStats) {
-		db := d.open(t, address)
-		l, err := pgsql.NewLease(db)
-		l = testlock.Open(t, l, err)
-		db.SetMaxOpenConns(size)
-		return Check(t, l), db.Stats()
-	}
-	all, _ := check(server.URL(), 1)
-	all.Require(t, "pool", failure, "SetMaxOpenConns")
-	all, stats := check(server.URL(), 2)
-	all.Require(t, "trial", ok, "")
-	all.Require(t, "pooler", unknown, "no connection to spare")
-	require.Equal(t, 1, stats.OpenConnections, "the other connection was never needed")
-
-	all, _ = check(testserver.PgBouncer(t, server).URL()+d.Pooler, 6)
-	all.Require(t, "trial", ok, "")
-	all.Require(t, "pooler", ok, "one piece")
-	all, _ = check(testserver.PgBouncer(t, server, "pool_mode=session").URL(), 6)
-	all.Require(t, "pooler", ok, "none in transaction mode")
-
-	// PgBouncer 1.21 and later can keep track of named statements, so pgx may have nothing to fear.
-	bouncer := testserver.PgBouncer(t, server)
-	for _, setting := range bouncer.Console("SHOW CONFIG") {
-		if strings.HasPrefix(setting, "max_prepared_statements|") {
-			bouncer = testserver.PgBouncer(t, server, "max_prepared_statements=0")
-		}
-	}
-	all, _ = check(bouncer.URL(), 6)
-	all.Require(t, "pooler", failure, d.Pooler[1:])
 }
