@@ -14,6 +14,9 @@ import (
 type lossScenario struct {
 	disturb func(Link)
 
+	// options are those of the locks that get lost.
+	options []fencelock.Option
+
 	// slowReplies delays all replies from the beginning. The TTL must count from the
 	// request. If a backend counts it from the reply, it reports the loss too late.
 	slowReplies bool
@@ -51,7 +54,7 @@ func (scenario lossScenario) check(t *tester) {
 			time.AfterFunc(t.backend.TTL, func() { t.release(lock) })
 		}
 	}
-	locks := t.acquireAll(l, names)
+	locks := t.acquireAll(l, names, scenario.options...)
 	deadlines := make(map[string]time.Time) // a renewal can only move them later
 	for name, lock := range locks {
 		deadlines[name] = time.Now().Add(lock.Valid())

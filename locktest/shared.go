@@ -293,6 +293,7 @@ func sharedAndExclusiveLocksMix(t *tester) {
 			}
 			holders.Add(1)
 			err = check(lock, holders == &readers)
+			<-time.After(time.Millisecond) // or two holders would hardly ever meet
 			holders.Add(-1)
 			if released := releaseAndWait(lock); err == nil {
 				err = released

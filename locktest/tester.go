@@ -192,12 +192,12 @@ func acquireWithin(limit time.Duration, l Locker, name string, opts ...fencelock
 
 // acquireAll acquires the locks on all names, many at the same time. On a slow link, a first attempt
 // that has to log in may be given up after 10 s, so there is time for a second one.
-func (t *tester) acquireAll(l Locker, names []string) map[string]fencelock.Lock {
+func (t *tester) acquireAll(l Locker, names []string, opts ...fencelock.Option) map[string]fencelock.Lock {
 	t.Helper()
 	var mu sync.Mutex
 	locks := make(map[string]fencelock.Lock)
 	t.forEach(names, t.concurrency(), func(name string) error {
-		lock, err := acquireWithin(2*longWait, l, name)
+		lock, err := acquireWithin(2*longWait, l, name, opts...)
 		mu.Lock()
 		defer mu.Unlock()
 		locks[name] = lock

@@ -114,11 +114,15 @@ func runOnServer(ctx context.Context, d *driver, do func(now time.Time)) error {
 	return err
 }
 
-var mutants = []struct {
+type mutant struct {
 	fault     string
 	mustFail  string // names of the cases, separated by spaces
 	installIn func(m *mutantDriver, d *driver)
-}{
+}
+
+var mutants = slices.Concat(plainMutants, combinationMutants)
+
+var plainMutants = []mutant{
 	{rareGrant, "EachAcquireGetsHigherToken", func(m *mutantDriver, d *driver) {
 		m.try = func(ctx context.Context, r lease.Request) (lease.Grant, error) {
 			g, err := d.Try(ctx, r)
