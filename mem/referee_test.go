@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -93,6 +94,9 @@ func (r *referee) granted(k *watchedLock) {
 		return
 	}
 	if err := k.Err(); err != nil {
+		if k.process.closing.Load() { // Close came between the grant and this check
+			return
+		}
 		r.failf("%v is not held when Acquire returns: %v", k, err)
 	}
 	r.compareWithServer(k)
@@ -118,6 +122,19 @@ func (r *referee) releasing(k *watchedLock) {
 	h.held = slices.DeleteFunc(h.held, func(other *watchedLock) bool { return other == k })
 	if !h.mayBeBroken(k) {
 		r.compareWithServer(k)
+	}
+}
+
+// closed checks a process whose Close has returned.
+func (r *referee) closed(p *process) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, h := range r.names {
+		for _, k := range h.held {
+			if k.process == p && k.Err() == nil {
+				r.failf("%v is still held after Close", k)
+			}
+		}
 	}
 }
 
@@ -148,6 +165,7 @@ type process struct {
 	link       *Link
 	fullDriver bool // the server queues waiters, shares locks and keeps them for MinHold
 	unended    int  // locks whose beginning the observer has seen, but not their end
+	closing    atomic.Bool
 }
 
 func (p *process) observe(_ context.Context, e fencelock.Event) {
@@ -178,6 +196,9 @@ func (p *process) watch(ctx context.Context, opts []fencelock.Option, waits bool
 	lock, err := acquire()
 	if end, ok := ctx.Deadline(); ok && min(time.Since(end), time.Since(start)) > late {
 		p.failf("process %d: Acquire returns %v after its ctx has ended", p.id, time.Since(end))
+	}
+	if !waits && time.Since(start)-late > simAnswerLimit {
+		p.failf("process %d: TryAcquire returns after %v", p.id, time.Since(start))
 	}
 	if waits && set.Wait > 0 && time.Since(start)-late > set.Wait {
 		p.failf("process %d: Acquire with Wait(%v) returns after %v", p.id, set.Wait, time.Since(start))

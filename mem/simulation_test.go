@@ -18,7 +18,8 @@ import (
 )
 
 // TestSimulation lets the goroutines of several processes make random calls, in simulated time, while
-// the network and the server fail and an operator breaks locks. referee_test.go checks the promises.
+// the network and the server fail, an operator breaks locks, and a process closes its Locker.
+// referee_test.go checks the promises.
 //
 // To repeat a run, name its seed: go test -run 'TestSimulation/seed=17$' -count=100 ./mem. The seed
 // fixes the calls and the faults, but not the scheduler or the jitter. So a failure prints its trace.
@@ -41,6 +42,12 @@ const (
 	simTTL     = time.Second
 	simMinHold = 200 * time.Millisecond
 	simCalls   = 25 // of each goroutine
+
+	// simAnswerLimit is the limit on one attempt that the engine promises for the TTLs used here.
+	simAnswerLimit = 10 * time.Second
+
+	// simPatience is how long a call without a deadline may take before it counts as hanging.
+	simPatience = 30 * time.Minute
 )
 
 var simNames = []string{"a", "b"}
@@ -79,7 +86,7 @@ func simulate(t *testing.T, seed uint64) {
 			callers.Go(func() {
 				for range simCalls {
 					time.Sleep(d.upTo(50 * time.Millisecond))
-					if err := p.call(d); calm && !isRefusal(err) {
+					if err := p.call(d); calm && !isRefusal(err) && !p.closing.Load() {
 						r.failf("process %d: although nothing has failed: %v", i, err)
 					}
 				}
@@ -95,6 +102,13 @@ func simulate(t *testing.T, seed uint64) {
 		d := newDice()
 		faults.Go(func() { breakLocks(ctx, r, d) })
 	}
+	if seed%3 == 0 {
+		d := newDice()
+		callers.Go(func() {
+			time.Sleep(d.upTo(20 * simTTL))
+			processes[0].closeNow()
+		})
+	}
 	callers.Wait()
 	stop()
 	faults.Wait()
@@ -102,15 +116,19 @@ func simulate(t *testing.T, seed uint64) {
 	if calm {
 		time.Sleep(simMinHold + 100*time.Millisecond)
 	} else {
-		time.Sleep(10 * simTTL) // requests that were held back may take a lock that nobody wants
+		time.Sleep(3 * simAnswerLimit) // requests that were held back may take a lock that nobody wants
 	}
 	if left := server.namesInUse(); len(left) > 0 {
 		r.failf("%q are still held or awaited", left)
 	}
 	for _, p := range processes {
+		var want error
+		if p.closing.Load() {
+			want = fencelock.ErrClosed
+		}
 		if err := fencelock.WithLocks(t.Context(), p, simNames, func(context.Context, []fencelock.Token) error { return nil },
-			fencelock.Wait(0)); err != nil {
-			r.failf("process %d does not work after the faults: %v", p.id, err)
+			fencelock.Wait(0)); !errors.Is(err, want) {
+			r.failf("process %d after the faults: %v, want %v", p.id, err, want)
 		}
 		if err := p.engine.Close(t.Context()); err != nil {
 			r.failf("process %d: Close: %v", p.id, err)
@@ -148,7 +166,7 @@ func newProcess(r *referee, id int, d dice, wakeUps *wakeUps) *process {
 
 // call makes one random call, and works for a while if it gets the lock.
 func (p *process) call(d dice) error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond+d.upTo(4*simTTL))
+	ctx, cancel := p.newContext(d)
 	defer cancel()
 	var opts []fencelock.Option
 	for _, o := range []fencelock.Option{
@@ -188,11 +206,46 @@ func (p *process) call(d dice) error {
 	if err != nil {
 		return err
 	}
-	if kind == 0 && lock.Err() != nil { // nobody breaks slots
+	if kind == 0 && lock.Err() != nil && !p.closing.Load() { // nobody breaks slots
 		p.failf("the semaphore has returned a slot that is not held: %v", lock.Err())
 	}
 	time.Sleep(work)
 	return lock.Release(ctx) // which may have ended
+}
+
+// newContext returns the ctx of one call. Some have no deadline, so that only the engine's own
+// limits can end a wait for a lost reply.
+func (p *process) newContext(d dice) (context.Context, context.CancelFunc) {
+	if !d.oneIn(4) {
+		return context.WithTimeout(context.Background(), time.Millisecond+d.upTo(4*simTTL))
+	}
+	return p.untilHanging("a call without a deadline")
+}
+
+// untilHanging returns a ctx without a deadline. If it is still in use after simPatience, the
+// simulation fails.
+func (p *process) untilHanging(what string) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	watchdog := time.AfterFunc(simPatience, func() {
+		p.failf("process %d: %s hangs", p.id, what)
+		cancel()
+	})
+	return ctx, func() {
+		watchdog.Stop()
+		cancel()
+	}
+}
+
+// closeNow closes the Locker, whatever its goroutines and the network are doing.
+func (p *process) closeNow() {
+	ctx, cancel := p.untilHanging("Close")
+	defer cancel()
+	p.logf("CLOSE process %d", p.id)
+	p.closing.Store(true)
+	if err := p.engine.Close(ctx); err != nil {
+		p.failf("process %d: Close: %v", p.id, err)
+	}
+	p.closed(p)
 }
 
 // disturb causes one fault after the other until ctx ends, and leaves everything working.
@@ -204,6 +257,7 @@ func disturb(ctx context.Context, r *referee, processes []*process, d dice) {
 			start func()
 		}{
 			{"delay", func() { p.link.Delay(delay) }},
+			{"late replies", func() { p.link.Delay(simAnswerLimit - simTTL/2 + delay) }},
 			{"jitter", func() { p.link.Jitter(delay) }},
 			{"lost reply", p.link.DropReply},
 			{"black hole", p.link.BlackHole},
