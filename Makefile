@@ -35,17 +35,30 @@ each = @failed=0; for m in $(or $(2),$(MODULES)); do $(1) || failed=1; done; exi
 test = @go run ./internal/testrun -j $(1) $(2) -- -count=1 -vet=off -timeout 30m $(3) $(TESTFLAGS)
 
 # With -short, tests that take long are skipped, and large tables run a sample.
-.PHONY: test test-race test-long
-test: servers
+.PHONY: test test-nested test-all test-race test-go-redis test-long
+
+# The root module, which is the library and the command.
+test: short-servers
+	$(call test,3,$(SERVERS) .,-short)
+
+test-nested: short-servers
+	$(call test,3,$(filter-out .,$(LIGHT)),-short)
+
+test-all: short-servers
 	$(call test,3,$(SERVERS) $(LIGHT),-short)
 
-test-race: servers
+test-race: short-servers
 	$(call test,2,$(LIGHT),-short -race)
+
+# The tests that depend most on the version of go-redis, with two more versions.
+test-go-redis: short-servers
+	@scripts/test-clients go-redis-job
 
 # Everything else, in parts that take at most 20 minutes on two cores. All of them run even if one
 # fails. The nightly workflow has a job for each. Needs micromamba.
 LONG := long-sql long-redis long-consensus long-cas long-kube long-rest long-torture \
-	torture-mustfail fuzz other-redis other-pg other-mysql test-newest test-release
+	torture-mustfail fuzz other-redis other-pg other-mysql \
+	clients-redis-1 clients-redis-2 clients-rest test-newest test-release
 .PHONY: $(LONG) print-long
 test-long:
 	@failed=; for part in $(LONG); do \
@@ -81,6 +94,14 @@ test-newest: export FENCELOCK_TEST_REQUIRE = 1
 test-newest: servers
 	@scripts/test-newest -timeout 30m
 
+# Every minor version of each client that go.mod allows.
+clients-redis-1 clients-redis-2 clients-rest: export FENCELOCK_TEST_REQUIRE = 1
+clients-redis-1 clients-redis-2: short-servers
+	@scripts/test-clients go-redis $(@:clients-redis-%=%)/2
+
+clients-rest: short-servers
+	$(call each,scripts/test-clients $$m,pgx mysql etcd zk)
+
 # The oldest and the newest servers, MySQL and Valkey. Needs micromamba.
 .PHONY: test-other-servers
 test-other-servers: other-redis other-pg other-mysql
@@ -88,7 +109,7 @@ other-redis other-pg other-mysql: export FENCELOCK_TEST_REQUIRE = 1
 other-redis other-pg other-mysql: servers
 	@scripts/test-other-servers $(@:other-%=%) -short
 
-# Installs each published module of the last commit, as a user would.
+# Installs each published module of the last commit, as a user would, and upgrades only the root.
 test-release:
 	@scripts/test-release
 
@@ -161,9 +182,12 @@ cross:
 	GOOS=windows go build $$(go list ./... | grep -v -e /internal/ -e /cmd/)
 
 # As root on Debian or Ubuntu, installs the servers that this machine lacks.
-.PHONY: servers conda-servers
+.PHONY: servers short-servers conda-servers
 servers:
 	@scripts/servers
+
+short-servers:
+	@scripts/servers --short
 
 # The servers that Debian does not have. Needs micromamba.
 conda-servers:
