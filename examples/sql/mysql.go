@@ -18,6 +18,23 @@ func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id s
 	})
 }
 
+func setTitle(ctx context.Context, tx *sql.Tx, id, title string, token fencelock.Token) error {
+	r, err := tx.ExecContext(ctx, `UPDATE invoices SET title = ?, fence_token = ? WHERE id = ? AND fence_token <= ?`,
+		title, int64(token), id, int64(token))
+	if err != nil {
+		return err
+	}
+	if n, failure := r.RowsAffected(); failure != nil || n > 0 {
+		return failure
+	}
+	const query = `SELECT fence_token FROM invoices WHERE id = ? FOR UPDATE`
+	var have int64
+	if tx.QueryRowContext(ctx, query, id).Scan(&have) == nil && have == int64(token) {
+		return nil // the row already had this title and this token
+	}
+	return mysql.StaleOrMissing(ctx, tx, id, token, query, id)
+}
+
 func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id string, amount int64) (err error) {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	_ "github.com/go-sql-driver/mysql"
+	driver "github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
@@ -154,6 +154,45 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 
 	server.Exec("DELETE FROM fencelock_fences WHERE lock_key = UNHEX(SHA2('fencelock/b', 256))") // as in docs/fencing.md
 	require.Equal(t, []string{"fencelock/a"}, server.Strings("SELECT name FROM fencelock_fences"))
+}
+
+// Without clientFoundRows, MySQL counts no row for an UPDATE that finds its row and changes no value.
+func TestATokenInTheRowOnMySQL(t *testing.T) {
+	t.Parallel()
+	for _, foundRows := range []bool{false, true} {
+		t.Run(fmt.Sprint("clientFoundRows=", foundRows), func(t *testing.T) {
+			ctx, server := t.Context(), testserver.SharedMySQL(t).NewDatabase(t)
+			config, err := driver.ParseDSN(server.DSN())
+			require.NoError(t, err)
+			config.ClientFoundRows = foundRows
+			db, err := sql.Open("mysql", config.FormatDSN())
+			require.NoError(t, err)
+			defer db.Close()
+			server.Exec(invoices)
+			server.Exec("INSERT INTO invoices (id) VALUES ('a')")
+			rename := func(id, title string, token fencelock.Token, meanwhile ...string) error {
+				tx, failure := db.BeginTx(ctx, nil)
+				require.NoError(t, failure)
+				require.NoError(t, tx.QueryRowContext(ctx, "SELECT count(*) FROM invoices").Scan(new(int))) // takes the snapshot
+				for _, statement := range meanwhile {
+					server.Exec(statement)
+				}
+				failure = setTitle(ctx, tx, id, title, token)
+				require.NoError(t, end(tx, failure))
+				return failure
+			}
+
+			require.NoError(t, rename("a", "first", 10))
+			require.NoError(t, rename("a", "first", 10), "no value changes")
+			require.NoError(t, rename("a", "first", 11), "only the token changes")
+			require.Equal(t, &fencelock.StaleError{Name: "a", Have: 10, Want: 11}, rename("a", "first", 10))
+			require.NoError(t, rename("a", "second", 11))
+			require.ErrorIs(t, rename("a", "late", 11, "UPDATE invoices SET fence_token = 12"), fencelock.ErrStale,
+				"the snapshot still has token 11")
+			require.ErrorIs(t, rename("none", "", 12), mysql.ErrNoRow)
+			require.Equal(t, []string{"second|12"}, server.Strings("SELECT title, fence_token FROM invoices"))
+		})
+	}
 }
 
 // later is a token above those of the next hour.
