@@ -59,6 +59,14 @@ type operands struct {
 
 func (o operands) all() []string { return slices.Concat(o.before, o.after) }
 
+// ours returns the operands of c without the program and its arguments.
+func (o operands) ours(c *cli.Command) []string {
+	if c.Name == "run" || c.Name == "replace" {
+		return o.before
+	}
+	return o.all()
+}
+
 // takeOperands separates options and operands, which may come in any order up to the first "--".
 func takeOperands(args []string, options []cli.Flag) (own []string, ops operands) {
 	for i := 0; i < len(args); i++ {
@@ -89,6 +97,27 @@ func checkCommand(app *cli.Command, args []string) error {
 	}
 	if slices.ContainsFunc(app.Commands, func(c *cli.Command) bool { return findOption(c.Flags, args[0]) != nil }) {
 		return errors.New("the command comes first, and its options after it, as in: fencelock status --name nightly")
+	}
+	return nil
+}
+
+// checkSwitches refuses true or false after an option that takes no value. In "run --try true --
+// ./job.sh", true would be the program, and the job would never run. The word is accepted where it
+// makes sense by itself: as a program without arguments, or as the only operand.
+func checkSwitches(c *cli.Command, args []string, ops operands) error {
+	if c.Name == "run" && len(ops.after) == 1 || len(ops.ours(c)) == 1 {
+		return nil
+	}
+	for i := 0; i+1 < len(args) && args[i] != "--"; i++ {
+		arg, next := args[i], strings.ToLower(args[i+1]) // macOS finds the program True
+		switch {
+		case c.Name == "run" && !strings.HasPrefix(arg, "-"):
+			return nil // the rest belongs to the program
+		case takesNext(c.Flags, arg):
+			i++
+		case findOption(c.Flags, arg) != nil && !strings.Contains(arg, "=") && (next == "true" || next == "false"):
+			return fmt.Errorf("%s takes no value after a blank; remove %q, or write %[1]s=%[3]s", arg, args[i+1], next)
+		}
 	}
 	return nil
 }

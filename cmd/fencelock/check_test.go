@@ -12,19 +12,20 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-// checked runs check --json, and returns its exit code and the findings by id.
-func checked(t *testing.T, env []string, args ...string) (int, map[string]fencelock.Finding) {
+// checked runs check --json, and returns its exit code and the findings.
+func checked(t *testing.T, env []string, args ...string) (int, testlock.Findings) {
 	t.Helper()
 	code, stdout, stderr := fence(t, env, append([]string{"check", "--json"}, args...)...).wait()
 	require.Empty(t, stderr)
-	findings := map[string]fencelock.Finding{}
+	var findings testlock.Findings
 	for line := range strings.Lines(stdout) {
 		var f fencelock.Finding
 		require.NoError(t, json.Unmarshal([]byte(line), &f), line)
-		findings[f.ID] = f
+		findings = append(findings, f)
 	}
 	return code, findings
 }
@@ -39,7 +40,7 @@ func TestAWarningFailsOnlyAStrictCheck(t *testing.T) {
 
 	code, findings := checked(t, env, "--strict")
 	require.Equal(t, exitUnsafe, code)
-	require.Equal(t, fencelock.LevelWarning, findings["persistence"].Level)
+	findings.Require(t, "persistence", fencelock.LevelWarning)
 
 	code, findings = checked(t, on("redis://"+testserver.StartDurableRedis(t).Addr()), "--strict", "--ttl", "1h")
 	require.Zero(t, code, findings)
@@ -56,7 +57,7 @@ func TestAnAcceptedWarningPassesAStrictCheck(t *testing.T) {
 
 	code, findings := checked(t, env, "--strict", "--accept", "persistence", "--accept", "eviction")
 	require.Zero(t, code, findings)
-	require.Equal(t, fencelock.LevelWarning, findings["persistence"].Level, "it is still printed")
+	findings.Require(t, "persistence", fencelock.LevelWarning) // it is still printed
 }
 
 func TestTheVerdictPointsOutWhatIsUnknown(t *testing.T) {
@@ -76,7 +77,7 @@ func TestAFailureFailsTheCheck(t *testing.T) {
 	server.Do("ACL", "SETUSER", "job", "on", ">zqzq", "~*", "&*", "+@all", "-time")
 	code, findings := checked(t, on("redis://job:zqzq@"+server.Addr()), "--accept", "trial")
 	require.Equal(t, exitUnsafe, code, "--accept is only for warnings")
-	require.Equal(t, fencelock.LevelFailure, findings["trial"].Level)
+	findings.Require(t, "trial", fencelock.LevelFailure)
 }
 
 func TestCheckSaysHowToCreateMissingTables(t *testing.T) {
@@ -84,7 +85,7 @@ func TestCheckSaysHowToCreateMissingTables(t *testing.T) {
 	for kind, url := range map[string]string{"postgres": postgres(t, "postgres"), "mysql": mariaDB(t, "mysql")} {
 		code, findings := checked(t, on(url))
 		require.Equal(t, exitUnsafe, code, kind)
-		require.Contains(t, findings["tables"].Fix, "fencelock migrate", kind)
+		findings.Require(t, "tables", fencelock.LevelFailure, "fencelock migrate")
 	}
 }
 
@@ -93,7 +94,7 @@ func TestCheckUsesThePrefix(t *testing.T) {
 	server := testserver.StartRedis(t)
 	server.Do("ACL", "SETUSER", "job", "on", ">zqzq", "~mine/*", "&*", "+@all")
 	_, findings := checked(t, on("redis://job:zqzq@"+server.Addr()), "--prefix", "mine/")
-	require.Equal(t, fencelock.LevelOK, findings["trial"].Level, findings)
+	findings.Require(t, "trial", fencelock.LevelOK)
 }
 
 func TestAFindingFitsIn100ColumnsAndShowsNoPassword(t *testing.T) {

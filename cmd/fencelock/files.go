@@ -130,7 +130,7 @@ func fencedFile(c *cli.Command, files []string) (string, fencelock.Token, error)
 	}
 	token, err := strconv.ParseInt(c.String("token"), 10, 64)
 	if err != nil || token < 1 {
-		return "", 0, errors.New("the value of --token or FENCELOCK_TOKEN is not a token; tokens are positive whole numbers")
+		return "", 0, explainCRLF(errors.New("the value of --token or FENCELOCK_TOKEN is not a token; tokens are positive whole numbers"), c.String("token"))
 	}
 	if !c.Bool("allow-network-fs") {
 		err = requireLocal(files[0])

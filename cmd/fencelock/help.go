@@ -2,6 +2,31 @@
 
 package main
 
+import "github.com/urfave/cli/v3"
+
+// helpTemplate lists the commands and the options before the prose. Those of package cli have them
+// at the end, where a long description pushes them off the first screen.
+const helpTemplate = `NAME:
+   {{template "helpNameTemplate" .}}
+
+USAGE:
+   {{template "usageTemplate" .}}{{if .VisibleCommands}}
+
+COMMANDS:{{template "visibleCommandTemplate" .}}{{end}}{{if .VisibleFlags}}
+
+OPTIONS:{{template "visibleFlagTemplate" .}}{{end}}{{if .Description}}
+
+DESCRIPTION:
+   {{template "descriptionTemplate" .}}{{end}}{{if .Version}}
+
+VERSION:
+   {{.Version}}{{end}}
+`
+
+func init() {
+	cli.RootCommandHelpTemplate, cli.CommandHelpTemplate, cli.SubcommandHelpTemplate = helpTemplate, helpTemplate, helpTemplate
+}
+
 const overview = `fencelock runs a program while it holds a lock. A lock is a name that only one process can
 have at a time, on all machines that use the same server. For example, many machines
 start the same cron job, and one of them runs it:
@@ -20,7 +45,7 @@ if the URL has a password, others on this machine could read it in the list of p
                                                 if the sentinels need a password
    redis+redlock://HOST,HOST,HOST[/DB]          independent Redis servers, an odd number
    postgres://USER:PASSWORD@HOST[:PORT]/DB      or any other URL that psql accepts
-   mysql://USER:PASSWORD@HOST[:PORT]/DB         MySQL or MariaDB
+   mysql://USER:PASSWORD@HOST[:PORT]/DB         MySQL or MariaDB; with TLS: ?tls=true
    etcd://[USER:PASSWORD@]HOST,HOST,HOST        with TLS: etcds://
    zk://[USER:PASSWORD@]HOST,HOST,HOST          ZooKeeper; with TLS: zks://
    kube://[NAMESPACE]                           Kubernetes Leases, from inside a pod
@@ -39,8 +64,7 @@ kube://NAMESPACE?server=HOST:PORT&cacert=FILE&token-file=FILE. With ?server=, no
 from the pod.
 
 Programs that use the Go library fencelock exclude programs under this command, and the
-other way round, if the server, the kind of lock, the prefix and the name are the same.
-postgres:// is pg.NewLease, and postgres+advisory:// is pg.NewAdvisory.`
+other way round, if the server, the kind of lock, the prefix and the name are the same.`
 
 const aboutRun = `Many machines start the same job, and one of them runs it:
 
@@ -48,7 +72,7 @@ const aboutRun = `Many machines start the same job, and one of them runs it:
 
 --min-hold keeps the lock for 10 minutes, even if the job is done sooner. Otherwise a machine
 whose clock is a little late would find the lock free, and run the job again. Choose a time
-that is longer than the difference between the machines' clocks, and well below the time
+that is longer than the clock skew between your machines, and well below the time
 between two runs. But if each machine counts an interval from its own start, as a loop with
 sleep does, choose a time just below the interval.
 

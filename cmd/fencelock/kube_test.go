@@ -182,6 +182,5 @@ func TestCheckNamesAMissingVerb(t *testing.T) {
 	t.Parallel()
 	code, findings := checked(t, newPod(t, "get, create, watch").inside("kube://"))
 	require.Equal(t, exitUnsafe, code)
-	require.Equal(t, fencelock.LevelFailure, findings["rights"].Level)
-	require.Contains(t, findings["rights"].Fix, "patch")
+	require.Contains(t, findings.Require(t, "rights", fencelock.LevelFailure).Fix, "patch")
 }

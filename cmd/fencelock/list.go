@@ -21,9 +21,6 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// forTheCommand rewords what the library advises instead of a list.
-var forTheCommand = strings.NewReplacer("use Status", "use fencelock status", "mysql.NewLease", "the leases of mysql://")
-
 // list prints the locks that are held.
 func list(ctx context.Context, c *cli.Command, out *output, ops operands) error {
 	if len(ops.all()) > 1 {
@@ -40,16 +37,35 @@ func list(ctx context.Context, c *cli.Command, out *output, ops operands) error 
 	if out.json {
 		show = printObjects
 	}
-	err = show(os.Stdout, b.List(ctx, cmp.Or(ops.all()...)))
+	beginning, empty := cmp.Or(ops.all()...), true
+	err = show(os.Stdout, func(yield func(fencelock.Entry, error) bool) {
+		for e, listErr := range b.List(ctx, beginning) {
+			if empty = false; !yield(e, listErr) {
+				return
+			}
+		}
+	})
 	switch {
 	case err == nil:
+		if empty {
+			explainEmptyList(out, beginning)
+		}
 		return nil
 	case errors.Is(err, errors.ErrUnsupported):
-		return failure{exitUsage, errors.New(forTheCommand.Replace(err.Error()))}
+		return failure{exitUsage, err}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = fmt.Errorf("%w; the list is incomplete, so try a longer --timeout", err)
 	}
 	return refusal(err)
+}
+
+// explainEmptyList gives a hint if the beginning was probably meant as something else.
+func explainEmptyList(out *output, beginning string) {
+	if i := strings.IndexAny(beginning, "*?%["); i >= 0 {
+		out.warn(fmt.Errorf("no held lock begins with %q; no character is a wildcard, so try %q", beginning, beginning[:i]))
+	} else if out.json && beginning == "true" {
+		out.warn(errors.New(`no held lock begins with "true"; --json takes no value`))
+	}
 }
 
 func printObjects(w io.Writer, entries iter.Seq2[fencelock.Entry, error]) error {

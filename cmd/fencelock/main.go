@@ -13,6 +13,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -110,9 +111,13 @@ func run(args []string) int {
 			}
 		}
 	}
-	if err := checkOptions(c, own); err != nil {
+	if err := cmp.Or(checkSwitches(c, args[2:], ops), checkOptions(c, own)); err != nil {
 		out.json = slices.Contains(own, "--json")
-		return out.report(err)
+		return out.report(explainCRLF(err, own...))
+	}
+	c.Before = func(ctx context.Context, c *cli.Command) (context.Context, error) { // --json and --quiet are known now
+		warnOfLineEnds(c, out, ops.ours(c))
+		return ctx, nil
 	}
 	return out.report(app.Run(context.Background(), slices.Concat(args[:2], own)))
 }
@@ -126,6 +131,7 @@ func newApp(out *output, ops *operands) *cli.Command {
 	return &cli.Command{
 		Name:                            "fencelock",
 		Usage:                           "run a program while it holds a lock that all your machines share",
+		UsageText:                       "fencelock COMMAND [options]",
 		Version:                         version(),
 		Description:                     overview,
 		EnableShellCompletion:           true,

@@ -79,6 +79,7 @@ func open(url string, out *output, opts ...fencelock.Option) (backend, error) {
 	}
 	out.secrets = append(out.secrets, a.secrets()...)
 	out.withhold(a.ambiguity)
+	out.scheme = a.scheme
 	b, err := openers[a.scheme][a.style](a, opts)
 	if err != nil {
 		return backend{}, fmt.Errorf("the %s URL: %w", a.scheme, err)
@@ -118,6 +119,9 @@ func (a address) plain() error {
 
 // only refuses the parameters that nobody has taken out of the query.
 func (a address) only() error {
+	if err := a.refuseForeignTLS(maps.Keys(a.query)); err != nil {
+		return err
+	}
 	for key := range a.query {
 		return fmt.Errorf("the parameter %q after the ? is not known; remove it", key)
 	}

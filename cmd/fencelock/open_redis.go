@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -54,6 +55,9 @@ func onRedis(client goredis.UniversalClient, opts []fencelock.Option) (backend, 
 
 // redis returns the options of a client for each host.
 func (a address) redis() (all []*goredis.Options, err error) {
+	if err = a.refuseForeignTLS(maps.Keys(a.query)); err != nil {
+		return nil, err
+	}
 	for _, host := range a.ports("6379") {
 		o, err := goredis.ParseURL(a.one(a.scheme, host))
 		if err != nil {
@@ -65,6 +69,9 @@ func (a address) redis() (all []*goredis.Options, err error) {
 }
 
 func openCluster(a address, opts []fencelock.Option) (backend, error) {
+	if err := a.refuseForeignTLS(maps.Keys(a.query)); err != nil {
+		return backend{}, err
+	}
 	hosts := a.ports("6379")
 	for _, h := range hosts[1:] {
 		a.query.Add("addr", h)

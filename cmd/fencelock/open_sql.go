@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"maps"
 	"net/url"
 	"strings"
 
@@ -33,6 +34,9 @@ func openPostgres(style func(*pgxpool.Pool, ...fencelock.Option) (*pg.Locker, er
 		}
 		config, err := pgxpool.ParseConfig("postgres://" + user + strings.Join(a.hosts, ",") + a.tail)
 		if err != nil {
+			return backend{}, err
+		}
+		if err = a.refuseForeignTLS(maps.Keys(config.ConnConfig.RuntimeParams)); err != nil {
 			return backend{}, err
 		}
 		config.MaxConns = max(config.MaxConns, 2)
@@ -65,6 +69,9 @@ func openMySQL(style func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error)) 
 		// the user and the password.
 		config, err := sqldriver.ParseDSN("tcp(" + a.ports("3306")[0] + ")/" + url.PathEscape(strings.Trim(a.path, "/")) + "?" + a.query.Encode())
 		if err != nil {
+			return backend{}, err
+		}
+		if err = a.refuseForeignTLS(maps.Keys(config.Params)); err != nil {
 			return backend{}, err
 		}
 		if a.user != nil {

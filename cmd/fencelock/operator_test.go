@@ -228,5 +228,5 @@ func TestRedisSaysThatThePasswordIsMissing(t *testing.T) {
 	}
 	code, findings := checked(t, on("redis://"+server.Addr()))
 	require.Equal(t, exitUnsafe, code)
-	require.Contains(t, findings["trial"].Message, "NOAUTH")
+	findings.Require(t, "trial", fencelock.LevelFailure, "NOAUTH")
 }

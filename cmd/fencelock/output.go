@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ type output struct {
 	json    bool
 	quiet   bool     // print only errors; do not report that somebody else holds the lock
 	secrets []string // never printed
+	scheme  string   // of the servers' URL, once it is known
 
 	mu        sync.Mutex
 	ambiguity string        // see withhold
@@ -45,6 +45,9 @@ func (o *output) report(err error) int {
 	}
 	if errors.Is(err, fencelock.ErrHeld) || missingTables(err) { // the server has let us in
 		o.withhold("")
+	}
+	if f.code == exitUnreachable && !errors.Is(err, fencelock.ErrHeld) {
+		f.error = explainTLS(f.error, o.scheme)
 	}
 	if !o.quiet || !errors.Is(err, fencelock.ErrHeld) {
 		o.fail(f.code, explainTables(f.error))
@@ -76,7 +79,7 @@ func (o *output) warn(err error) {
 func (o *output) fail(code int, err error) { o.error(fields{"event": "error", "code": code}, err) }
 
 func (o *output) error(f fields, err error) {
-	text := renameOptions(o.hide(err.Error()))
+	text := reword(o.hide(err.Error()))
 	if !o.json {
 		text = strings.NewReplacer(":\n\t", ": ", "\n\t", "; ").Replace(text) // pgx has a line for each host
 		o.print("fencelock: " + oneLine(strings.TrimPrefix(text, "fencelock: ")))
@@ -84,19 +87,6 @@ func (o *output) error(f fields, err error) {
 	}
 	f["error"] = text
 	o.line(f)
-}
-
-var (
-	optionTTL       = regexp.MustCompile(`(?:option )?(?:fencelock\.)?TTL\(([^()]+)\)`)
-	optionRetention = regexp.MustCompile(`(?:option )?(?:redis\.)?Retention\(([^()]+)\)`)
-)
-
-// renameOptions replaces the options of the library by those of the command: "use TTL(20s)" becomes
-// "use --ttl 20s".
-func renameOptions(text string) string {
-	text = optionTTL.ReplaceAllStringFunc(text, strings.NewReplacer("*time.Second", "s", "*time.Millisecond", "ms").Replace)
-	text = optionRetention.ReplaceAllString(text, "--retention $1")
-	return strings.ReplaceAll(optionTTL.ReplaceAllString(text, "--ttl $1"), "the option TTL", "--ttl")
 }
 
 func (o *output) line(f fields) { o.print(f.String()) }

@@ -18,7 +18,7 @@ import (
 // The commands that the pages and the help show work as they stand there, from a
 // folder with the jobs that they name.
 func TestTheCommandsOfThePages(t *testing.T) {
-	server := testserver.StartRedis(t)
+	server := testserver.StartDurableRedis(t) // for check --strict
 	dir := t.TempDir()
 	self, err := os.Executable()
 	require.NoError(t, err)
@@ -43,7 +43,7 @@ func TestTheCommandsOfThePages(t *testing.T) {
 func shown(t *testing.T) (commands []string) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)
-	texts := overview + "\n" + aboutRun + "\n" + aboutReplace
+	texts := overview + "\n" + aboutRun + "\n" + aboutCheck + "\n" + aboutReplace
 	for _, page := range append(pages, "../../README.md", "main.go") {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
@@ -70,11 +70,10 @@ func scriptOfThePage(t *testing.T, beginning string) string {
 func TestTheCounterOfThePageRefusesAStaleToken(t *testing.T) {
 	t.Parallel()
 	d, text := newDesk(t), scriptOfThePage(t, "fencelock admit")
-	d.must(0, "echo 40 >count")
 	d.must(0, text, "FENCELOCK_TOKEN=7")
 	d.must(0, text, "FENCELOCK_TOKEN=9")
 	d.must(exitLost, text, "FENCELOCK_TOKEN=8")
-	require.Equal(t, "42\n", d.read("count"))
+	require.Equal(t, "2\n", d.read("count"))
 }
 
 func TestTheUpdateOfThePageRefusesAStaleToken(t *testing.T) {

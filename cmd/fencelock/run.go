@@ -39,6 +39,9 @@ func runJob(ctx context.Context, c *cli.Command, out *output, argv []string) err
 	if _, err := parse(c.String("on")); err != nil && !errors.Is(err, errNoURL) {
 		return err
 	}
+	if c.String("name") == "" && len(argv) > 0 { // as in: run nightly -- ./job.sh
+		return errNoName
+	}
 	if _, err := lookUp(argv); err != nil { // before anybody waits for the lock
 		return err
 	}
@@ -119,7 +122,7 @@ func lookUp(argv []string) (path string, err error) {
 	case errors.Is(err, fs.ErrPermission):
 		return "", failure{exitNotRunnable, err}
 	}
-	return "", failure{exitNotFound, err}
+	return "", failure{exitNotFound, explainCRLF(err, argv[0])}
 }
 
 // retrier retries operations that failed because the server could not be reached, for example during a restart.

@@ -3,11 +3,11 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"syscall"
 )
 
@@ -19,7 +19,9 @@ func spawn(argv []string, stdout uintptr, sys *syscall.SysProcAttr) (pid int, _ 
 		return 0, err
 	}
 	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, stdout, 2}, Sys: sys}
-	pid, err = syscall.ForkExec(path, argv, attr)
+	if err = checkInterpreter(path); err == nil {
+		pid, err = syscall.ForkExec(path, argv, attr)
+	}
 	if errors.Is(err, syscall.ENOEXEC) && isText(path) {
 		pid, err = syscall.ForkExec("/bin/sh", append([]string{"sh", "--", path}, argv[1:]...), attr)
 	}
@@ -32,12 +34,18 @@ func spawn(argv []string, stdout uintptr, sys *syscall.SysProcAttr) (pid int, _ 
 // isText tells a script from a binary for another machine, by a NUL in the first line. If sh had to
 // refuse the binary, it would count as a program that has run, and --min-hold would keep the lock.
 func isText(path string) bool {
+	line, err := firstLine(path)
+	return err == nil && !strings.Contains(line, "\x00")
+}
+
+// firstLine returns the first line of a file without its line feed, or the first 256 bytes of it.
+func firstLine(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return false
+		return "", err
 	}
 	defer func() { _ = f.Close() }()
 	head, err := io.ReadAll(io.LimitReader(f, 256))
-	line, _, _ := bytes.Cut(head, []byte("\n"))
-	return err == nil && !bytes.Contains(line, []byte{0})
+	line, _, _ := strings.Cut(string(head), "\n")
+	return line, err
 }

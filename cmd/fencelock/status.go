@@ -23,10 +23,12 @@ const defTimeout = 10 * time.Second
 // minTTL is the shortest TTL that the library accepts.
 const minTTL = 10 * time.Millisecond
 
+var errNoName = errors.New("the name of the lock is missing; write --name before it, as in --name nightly")
+
 // openFor opens the backend for the options of a command.
 func openFor(c *cli.Command, out *output, opts ...fencelock.Option) (backend, error) {
 	if c.String("name") == "" {
-		return backend{}, errors.New("the name of the lock is missing; use --name NAME")
+		return backend{}, errNoName
 	}
 	return openWithOptions(c, out, opts...)
 }
@@ -60,6 +62,9 @@ func noArguments(c *cli.Command) error {
 
 // ask calls f with the backend, and limits its time to --timeout.
 func ask(ctx context.Context, c *cli.Command, out *output, f func(ctx context.Context, b backend, name string) error) error {
+	if c.String("name") == "" { // as in: status nightly
+		return errNoName
+	}
 	if err := noArguments(c); err != nil {
 		return err
 	}

@@ -3,11 +3,17 @@
 package main
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
+	"iter"
+	"net"
 	"os"
+	"regexp"
+	"syscall"
 )
 
 // tls reads the files that the URL names for an encrypted connection: cacert has the certificates that
@@ -37,4 +43,48 @@ func (a address) tls() (*tls.Config, error) {
 	}
 	config.Certificates = []tls.Certificate{pair}
 	return config, nil
+}
+
+// foreignTLS matches the names that clients have for their TLS parameters. A name with a dot is a
+// custom setting of PostgreSQL.
+var foreignTLS = regexp.MustCompile(`(?i)^((use|require|enabled?)?[_-]?(ssl|tls)[\w-]*|cacert|cert|key|encrypt|(verify|trust)ServerCertificate|require_secure_transport)$`)
+
+// tlsAdvice says for each scheme how its servers get TLS.
+var tlsAdvice = map[string]string{
+	"redis":    "begin the URL with rediss://, and name a private CA in the variable SSL_CERT_FILE",
+	"postgres": "write sslmode=verify-full, and name a private CA with sslrootcert=FILE",
+	"mysql":    "write tls=true, and name a private CA in the variable SSL_CERT_FILE",
+	"etcd":     "begin the URL with etcds://, which takes cacert, cert and key",
+	"zk":       "begin the URL with zks://, which takes cacert, cert and key",
+	"kube":     "use cacert, cert and key",
+}
+
+// withoutTLS has the schemes that mean TLS, and for each the one that does not.
+var withoutTLS = map[string]string{"rediss": "redis", "etcds": "etcd", "zks": "zk"}
+
+// refuseForeignTLS returns an error if one of the parameters that the client does not know is about
+// TLS. The SQL clients would take it for a setting of the session, and send it after they have
+// logged in, perhaps without TLS.
+func (a address) refuseForeignTLS(unknown iter.Seq[string]) error {
+	for key := range unknown {
+		if foreignTLS.MatchString(key) && key != "ssl_renegotiation_limit" { // PostgreSQL has that setting
+			return fmt.Errorf("the parameter %q is not known; for TLS, %s", key, tlsAdvice[cmp.Or(withoutTLS[a.scheme], a.scheme)])
+		}
+	}
+	return nil
+}
+
+// explainTLS adds a likely cause to the errors that come if only one side speaks TLS. A server
+// without TLS waits for the rest of what it takes for a request, and one with TLS hangs up.
+func explainTLS(err error, scheme string) error {
+	timeout, isNet := errors.AsType[net.Error](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	hungUp := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+	switch plain, encrypted := withoutTLS[scheme]; {
+	case encrypted && (notTLS || hungUp || isNet && timeout.Timeout()):
+		return fmt.Errorf("%w; if this port does not use TLS, write %s:// in place of %s://", err, plain, scheme)
+	case hungUp && withoutTLS[scheme+"s"] != "":
+		return fmt.Errorf("%w; if this port needs TLS, write %ss:// in place of %[2]s://", err, scheme)
+	}
+	return err
 }

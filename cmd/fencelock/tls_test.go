@@ -15,11 +15,14 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 // newCertificates writes ca.pem, cert.pem and key.pem. The returned configuration is for a server that has the same
@@ -82,4 +85,38 @@ func encrypt(t *testing.T, config *tls.Config, target string) string {
 		wg.Wait()
 	})
 	return l.Addr().String()
+}
+
+func TestMySQLGetsTLSAsThePageSays(t *testing.T) {
+	if testing.Short() || runtime.GOOS == "darwin" {
+		t.Skip("long, and macOS has its own store of certificates")
+	}
+	t.Parallel()
+	dir := t.TempDir()
+	newCertificates(t, dir)
+	for _, path := range []string{filepath.Dir(dir), dir, filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")} {
+		require.NoError(t, os.Chmod(path, 0o755)) // the server may run as another user
+	}
+	db := testserver.StartMySQL(t, "--ssl-cert="+filepath.Join(dir, "cert.pem"), "--ssl-key="+filepath.Join(dir, "key.pem")).NewDatabase(t)
+	db.Exec("ALTER USER fencelock@'%' REQUIRE SSL")
+	url, trust := mysqlURL(t, "mysql", db), "SSL_CERT_FILE="+filepath.Join(dir, "ca.pem")
+	code, _, stderr := fence(t, on(url), "migrate").wait()
+	require.Equal(t, exitUnreachable, code, stderr)
+	_, _, stderr = fence(t, on(url+"?tls=true"), "migrate").wait()
+	require.Contains(t, stderr, "unknown authority")
+	code, _, stderr = fence(t, append(on(url+"?tls=true"), trust), "migrate").wait()
+	require.Zero(t, code, stderr)
+}
+
+func TestRedisGetsTLSAsThePageSays(t *testing.T) {
+	if runtime.GOOS == "darwin" {
+		t.Skip("macOS has its own store of certificates")
+	}
+	t.Parallel()
+	dir := t.TempDir()
+	config := newCertificates(t, dir)
+	config.ClientAuth = tls.NoClientCert
+	env := append(on("rediss://"+encrypt(t, config, testserver.SharedRedis(t).Addr())), "SSL_CERT_FILE="+filepath.Join(dir, "ca.pem"))
+	code, _, stderr := fence(t, env, "status", "--name", "x").wait()
+	require.Zero(t, code, stderr)
 }

@@ -1,0 +1,66 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v3"
+)
+
+// A shell that reads a file with CRLF line ends keeps the carriage return as a part of the last
+// word of each line. Nobody sees that character, so the functions in this file point it out.
+
+const crlfHint = "probably from a file with CRLF line ends"
+
+// warnOfLineEnds warns of each value that has a carriage return or a line feed. It changes none:
+// other processes may already use the name as it is.
+func warnOfLineEnds(c *cli.Command, out *output, operands []string) {
+	warn := func(what, value string) {
+		if strings.ContainsAny(value, "\r\n") {
+			out.warn(fmt.Errorf("%s %q contains a line end, %s; it is used as it is, and differs from %q",
+				what, value, crlfHint, strings.NewReplacer("\r", "", "\n", "").Replace(value)))
+		}
+	}
+	warn("--name", c.String("name"))
+	warn("--prefix", c.String("prefix"))
+	for _, operand := range operands {
+		warn("the argument", operand)
+	}
+	if a, err := parse(c.String("on")); err != nil || a.scheme != "postgres" {
+		return
+	}
+	for _, variable := range os.Environ() { // the value may be a password
+		if name, value, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "PG") && strings.HasSuffix(value, "\r") {
+			out.warn(fmt.Errorf("%s ends with a carriage return, %s", name, crlfHint))
+		}
+	}
+}
+
+// explainCRLF adds the likely cause to an error about words, if one of them ends with a carriage
+// return.
+func explainCRLF(err error, words ...string) error {
+	if slices.ContainsFunc(words, func(word string) bool { return strings.HasSuffix(word, "\r") }) {
+		return fmt.Errorf("%w; a word ends with a carriage return, %s", err, crlfHint)
+	}
+	return err
+}
+
+var interpreterWithCR = regexp.MustCompile(`^#![ \t]*(?:\S*/env[ \t]+)?([^-\s]\S*\r)$`)
+
+// checkInterpreter refuses a script whose first line names no interpreter because of a carriage
+// return. If env had to refuse it, the script would count as a program that has run, and --min-hold
+// would keep the lock.
+func checkInterpreter(path string) error {
+	line, _ := firstLine(path)
+	if m := interpreterWithCR.FindStringSubmatch(line); m != nil {
+		if _, err := lookUp(m[1:]); err != nil {
+			return fmt.Errorf("the script has CRLF line ends, so it asks for the interpreter %q; convert it with dos2unix", m[1])
+		}
+	}
+	return nil
+}

@@ -1,0 +1,207 @@
+//go:build unix
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// do runs a command line, split at its blanks, with the prefix of the place.
+func (p place) do(line string, env ...string) (code int, stdout, stderr string) {
+	p.t.Helper()
+	words := strings.Split(line, " ")
+	return fence(p.t, append(on("redis://"+p.server.Addr()), env...), append([]string{words[0], "--prefix", p.prefix}, words[1:]...)...).wait()
+}
+
+func TestAValueAfterASwitchDoesNotSkipTheJob(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	for line, want := range map[string]string{
+		"run --name x --try true -- echo ran":    "--try takes no value",
+		"run --name x --quiet true echo ran":     "--quiet takes no value",
+		"run --json true --name x -- echo ran":   "--json takes no value",
+		"run --name x -try false -- echo ran":    "write -try=false",
+		"run --name x --try True -- echo ran":    "write --try=true",
+		"status --json true --name x":            "--json takes no value",
+		"check --strict false":                   "write --strict=false",
+		"release --name x --force true":          "--force takes no value",
+		"list --json true orders/":               "--json takes no value",
+		"run --name x --try=true --json true -x": `"code":64`,
+	} {
+		code, stdout, stderr := p.do(line)
+		require.Equal(t, exitUsage, code, line)
+		require.Empty(t, stdout, line)
+		require.Contains(t, stderr, want, line)
+	}
+	require.Contains(t, newDesk(t).must(exitUsage, "fencelock replace --token 1 --allow-network-fs true f -- echo"), "--allow-network-fs takes no value")
+}
+
+func TestTrueAndFalseAreStillProgramsNamesAndFiles(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	for line, want := range map[string]int{
+		"run --name x --try true": 0, "run --name x --try false": 1, "run --name x --try -- true more": 0, "run --name x --try=true true more": 0,
+		"run --name -try true more": 0, "run --try --name true true more": 0, "run --name x --try echo --try true more": 0,
+		"list --json true --timeout 30s": 0,
+	} {
+		code, _, stderr := p.do(line)
+		require.Equal(t, want, code, "%s: %s", line, stderr)
+	}
+	d := newDesk(t)
+	d.must(0, "fencelock replace --token 1 --json true -- echo new")
+	require.Equal(t, "new\n", d.read("true"))
+}
+
+func TestALineEndInANameIsShownAndKept(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	code, stdout, stderr := p.do("run --name x\r printenv FENCELOCK_NAME")
+	require.Zero(t, code, stderr)
+	require.Equal(t, "x\r\n", stdout)
+	require.Regexp(t, `^fencelock: --name "x\\r" .*CRLF.*\n$`, stderr)
+
+	for line, want := range map[string]string{
+		"run --name x\r-job true":                  `--name "x\r-job"`,
+		"status --name x\n":                        `--name "x\n"`,
+		"status --json --name x\r":                 `"event":"warning"`,
+		"release --force --name x --prefix mine\r": `--prefix "mine\r"`,
+		"list orders/\r":                           `"orders/\r"`,
+	} {
+		code, _, stderr = p.do(line)
+		require.Zero(t, code, stderr)
+		require.Contains(t, stderr, want)
+	}
+	require.Contains(t, newDesk(t).must(0, "fencelock admit --token 1 'f\r'"), `"f\r"`)
+
+	for _, line := range []string{"run --name x --quiet --name x\r true", "run --name x echo a\r"} {
+		code, _, stderr = p.do(line, "FENCELOCK_ON=redis://"+p.server.Addr()+"\r")
+		require.Zero(t, code, stderr)
+		require.Empty(t, stderr)
+	}
+}
+
+func TestAnErrorThatCRLFHasCausedSaysSo(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	for _, line := range []string{"status --name x --json\r", "status --name x --timeout 3s\r", "run --name x true\r"} {
+		code, _, stderr := p.do(line)
+		require.NotZero(t, code)
+		require.Contains(t, stderr, "CRLF", line)
+	}
+	require.Contains(t, newDesk(t).must(exitUsage, "fencelock admit f", "FENCELOCK_TOKEN=7\r"), "CRLF")
+
+	_, _, stderr := p.do("status --name x", "FENCELOCK_ON=postgres://"+nobody(t)+"/x", "PGPASSWORD=zqzq\r")
+	require.Regexp(t, "PGPASSWORD .*CRLF", stderr)
+	require.NotContains(t, stderr, "zqzq")
+}
+
+// The test is not parallel: a fork while it writes the script would make the script busy (ETXTBSY).
+func TestAScriptWithCRLFIsExplainedAndKeepsNoLock(t *testing.T) {
+	p := somewhere(t)
+	job := filepath.Join(t.TempDir(), "job.sh")
+	for _, first := range []string{"#!/bin/sh", "#! /usr/bin/env sh"} {
+		require.NoError(t, os.WriteFile(job, []byte(first+"\r\necho ran\r\n"), 0o755))
+		code, _, stderr := p.fence("run", "--try", "--min-hold", "1h", "--", job).wait()
+		require.Equal(t, exitNotRunnable, code, stderr)
+		require.Contains(t, stderr, "CRLF")
+		require.False(t, p.status().Held)
+	}
+	require.NoError(t, os.WriteFile(job, []byte("#!/bin/echo ran\r\n"), 0o755))
+	code, _, stderr := p.fence("run", "--", job).wait()
+	require.Zero(t, code, "this interpreter does not mind: %s", stderr)
+}
+
+func TestANameWithoutItsOptionIsExplained(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	for _, line := range []string{"run nightly -- echo ran", "run nightly --try echo ran", "status nightly", "release --force nightly"} {
+		code, stdout, stderr := p.do(line)
+		require.Equal(t, exitUsage, code, stderr)
+		require.Empty(t, stdout)
+		require.Contains(t, stderr, "--name", line)
+	}
+}
+
+func TestAnEmptyListExplainsAWildcard(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	testlock.Acquire(t, p, "orders/1")
+	testlock.Acquire(t, p, "a*b")
+	for line, want := range map[string]string{
+		"list orders/*": "wildcard", "list orders/% --json": "wildcard", "list --json true": `begins with \\"true\\"`, "list a*": "^$", "list none/": "^$",
+	} {
+		code, _, stderr := p.do(line)
+		require.Zero(t, code, stderr)
+		require.Regexp(t, want, stderr, line)
+	}
+}
+
+// Nobody listens, so a command that tried to connect would exit with another code.
+func TestTheTLSParametersOfOtherClientsAreRefused(t *testing.T) {
+	t.Parallel()
+	for url, want := range map[string]string{
+		"mysql://u@NOBODY/x?ssl-mode=REQUIRED":          "tls=true",
+		"mysql://u@NOBODY/x?sslmode=require":            "tls=true",
+		"mariadb+row://u@NOBODY/x?useSSL=true":          "tls=true",
+		"mysql://u@NOBODY/x?TLS=true":                   "tls=true",
+		"mysql://u@NOBODY/x?tls=true&cacert=ca.pem":     "SSL_CERT_FILE",
+		"postgres://u@NOBODY/x?ssl-mode=require":        "sslmode=verify-full",
+		"postgres://u@NOBODY/x?tls=true":                "sslmode=verify-full",
+		"redis://NOBODY?ssl=true":                       "rediss://",
+		"rediss+cluster://NOBODY?ssl_cert_reqs=require": "rediss://",
+		"redis+sentinel://NOBODY/m?tls=true":            "rediss://",
+		"etcd://NOBODY?cacert=ca.pem":                   "etcds://",
+		"zk://NOBODY?ssl=true":                          "zks://",
+	} {
+		code, _, stderr := fence(t, on(atNobody(t, url)), "status", "--name", "x").wait()
+		require.Equal(t, exitUsage, code, "%s: %s", url, stderr)
+		require.Contains(t, stderr, want, url)
+	}
+	for _, url := range []string{
+		"mysql://u@NOBODY/x?tls=true&wait_timeout=60&block_encryption_mode=%27aes-256-cbc%27",
+		"postgres://u@NOBODY/x?ssl=true&sslsni=0&ssl_renegotiation_limit=0&tls.mine=1",
+	} {
+		code, _, stderr := fence(t, on(atNobody(t, url)), "status", "--name", "x", "--timeout", "100ms").wait()
+		require.Equal(t, exitUnreachable, code, "%s: %s", url, stderr)
+	}
+}
+
+func TestTLSOnOneSideOnlyIsNamedAsALikelyCause(t *testing.T) {
+	t.Parallel()
+	plain := testserver.SharedRedis(t).Addr()
+	encrypted := encrypt(t, newCertificates(t, t.TempDir()), plain)
+	for url, want := range map[string]string{
+		"rediss://" + plain:                          "does not use TLS, write redis://",
+		"etcds://" + testserver.SharedEtcd(t).Addr(): "does not use TLS, write etcd://",
+		"redis://" + encrypted + "?max_retries=-1":   "needs TLS, write rediss://",
+		"rediss://" + nobody(t) + "?max_retries=-1":  "refused\n$",
+		"rediss://" + encrypted + "?max_retries=-1":  "authority\n$",
+	} {
+		t.Run(want, func(t *testing.T) {
+			t.Parallel()
+			code, _, stderr := fence(t, on(url), "status", "--name", "x", "--timeout", "2s").wait()
+			require.Equal(t, exitUnreachable, code, stderr)
+			require.Regexp(t, want, stderr)
+		})
+	}
+}
+
+func TestHelpListsCommandsAndOptionsBeforeTheProse(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"--help": `COMMANDS:.* prune .*--version.*A lock is a name`, "help": `COMMANDS:.* prune .*A lock is a name`,
+		"run --help": `OPTIONS:.*--min-hold .*Many machines`, "help check": `OPTIONS:.*--accept ID.*Each finding`,
+	} {
+		code, stdout, _ := fence(t, nil, strings.Fields(line)...).wait()
+		require.Zero(t, code)
+		require.Regexp(t, "(?s)"+want, stdout, line)
+	}
+}
