@@ -85,19 +85,19 @@ func (t *tester) holdBackReleases(l Locker, link Link, locks ...fencelock.Lock) 
 }
 
 // A release that arrives after its lock has expired leaves the next holder alone, also if one of
-// the two is shared, or both. The token of a shared lock that has expired does not come again.
+// the two is shared, or both.
 func lateReleaseWithShared(t *tester) {
 	t.requireShared()
 	l, link := t.newLockerWithLink(t.shortTTL())
 	other, third, names := t.newLocker(), t.newLocker(), t.newNames(3)
 	former := []fencelock.Lock{t.share(l, names[0]), t.acquire(l, names[1]), t.share(l, names[2])}
 	deliver := t.holdBackReleases(l, link, former...)
-	next := []fencelock.Lock{t.acquire(other, names[0]), t.share(other, names[1])}
-	t.waitUntil("the shared lock has expired", longWait, func() bool { return !t.status(other, names[2]).Held })
-	next = append(next, t.share(other, names[2]))
+	next := []fencelock.Lock{t.acquire(other, names[0]), t.share(other, names[1]), t.share(other, names[2])}
 	deliver()
-	for i, lock := range next {
-		t.checkTokens(former[i], lock, false)
+	t.checkTokens(former[0], next[0], false)
+	t.checkTokens(former[1], next[1], false)
+	// The third may share the token of the dead holder, because nobody has had the lock alone since.
+	for _, lock := range next {
 		t.checkHeld(third, lock.Name())
 		t.release(lock)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -63,18 +64,23 @@ var combinationMutants = []mutant{
 	{"the server cuts every TTL to 5 s", "LongTTLIsHonoured", func(m *mutantDriver, d *driver) {
 		m.limitTTL(d, func(r lease.Request) time.Duration { return min(r.TTL, 5*time.Second) })
 	}},
-	{"the token repeats after a shared lock has expired", "LateReleaseWithShared", func(m *mutantDriver, d *driver) {
-		join := func(acquire acquireMethod) acquireMethod {
+	{"the token repeats after a shared lock has expired", "LateReleaseWithShared SharedLossReportedInTime", func(m *mutantDriver, d *driver) {
+		repeat := func(acquire acquireMethod) acquireMethod {
 			return func(ctx context.Context, r lease.Request) (lease.Grant, error) {
-				d.changeRecord(r.Key, func(rec *record, now time.Time) {
-					if r.Shared && rec.shared && len(rec.holders) == 0 && len(rec.tombstones) == 0 {
-						rec.holders = []holder{{r.Attempt, "", now.Add(r.TTL)}}
+				var shared fencelock.Token
+				d.changeRecord(r.Key, func(rec *record, _ time.Time) {
+					if rec.shared && len(rec.tombstones) == 0 {
+						shared = rec.first
 					}
 				})
-				return acquire(ctx, r)
+				g, err := acquire(ctx, r)
+				if err == nil && shared != 0 {
+					g.First, g.Last = shared, shared
+				}
+				return g, err
 			}
 		}
-		m.try, m.queue = join(d.Try), join(d.Queue)
+		m.try, m.queue = repeat(d.Try), repeat(d.Queue)
 	}},
 	{"two waiters get the lock after an expiry", "WaitersTakeTurnsAfterExpiry", func(m *mutantDriver, d *driver) {
 		m.queue = d.queueThatAdmitsNext(func(_ lease.Request, rec *record) bool { return len(rec.tombstones) == 0 })
