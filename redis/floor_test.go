@@ -126,9 +126,6 @@ func TestAForgottenNameGetsAGreaterTokenAfterTheClockHasGoneBack(t *testing.T) {
 
 	last := make(map[string]fencelock.Token)
 	for round := range 3 {
-		if round == 2 { // the last tokens are ahead of the clock, so their states last for a year
-			stepClock(t, s, 365*day)
-		}
 		if round > 0 {
 			forget(t, s)
 		}
@@ -148,8 +145,42 @@ func TestMinTokenOfAForgottenNameIsNotAheadAfterTheClockHasGoneBack(t *testing.T
 	forget(t, s)
 	require.Greater(t, cycle(t, l, "a", fencelock.MinToken(a)), a)
 	require.Greater(t, cycle(t, l, "b", fencelock.MinToken(b), fencelock.Shared()), b)
-	requireLeft(t, s, stateOf("fencelock/a"), 357*day+retention)
-	requireLeft(t, s, stateOf("fencelock/b"), 357*day+retention)
+}
+
+// The floor remembers the tokens, so the state need not stay until the clock has reached them.
+func TestAClockThatWasAheadKeepsNoStateForLonger(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	prefix := fencelock.Prefix("{one slot}")
+	l, other := open(t, dial(t, s.Addr()), prefix, fencelock.TTL(day)), open(t, dial(t, s.Addr()), prefix)
+	tokens, err := redis.NewTokens(dial(t, s.Addr()), prefix)
+	require.NoError(t, err)
+	stepClock(t, s, 365*day)
+	ahead := cycle(t, l, "n")
+	forget(t, s)
+
+	outlasting := acquire(t, l, "outlasts its state")
+	stepClock(t, s, 2*retention)
+	release(t, outlasting)
+	last := cycle(t, l, "alone", fencelock.MinToken(ahead))
+	_, err = tokens.Next(long(t), "source")
+	require.NoError(t, err)
+	reader := acquire(t, l, "shared", fencelock.Shared())
+	release(t, acquire(t, other, "shared", fencelock.Shared()))
+	got := later(t, other, "shared")
+	eventually(t, func() bool {
+		lock, tryErr := l.TryAcquire(long(t), "shared", fencelock.Shared())
+		if tryErr == nil {
+			assert.NoError(t, lock.Release(long(t)))
+		}
+		return tryErr != nil
+	}, "the writer keeps readers out")
+	release(t, reader)
+	release(t, receive(t, got))
+
+	stepClock(t, s, 2*day) // the tombstone of a share lasts for its TTL
+	require.ElementsMatch(t, floors(s), s.Do("KEYS", "*"))
+	require.Greater(t, cycle(t, l, "alone"), last)
 }
 
 func TestMinTokenLiftsNoOtherName(t *testing.T) {
@@ -211,7 +242,8 @@ func TestTheStateOutlastsARelease(t *testing.T) {
 		}
 	}
 
-	lock := acquire(t, l, "ahead")
+	// The floor does not know this token.
+	lock := acquire(t, l, "ahead", fencelock.MinToken(fencelock.Token(serverMicros(t, s)+time.Second.Microseconds())))
 	stepClock(t, s, 2*retention)
 	require.Equal(t, int64(0), s.Do("EXISTS", stateOf("fencelock/ahead")))
 	stepBack(t, s, 2*retention+time.Hour)

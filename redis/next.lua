@@ -9,5 +9,5 @@ local token, text, now = tick(KEYS[2])
 if counter and counter - token >= 0 then token, text = counter + 1, string.format('%.0f', counter + 1) end
 if token >= 2^53 then return 'full' end
 redis.call('SET', KEYS[1], text, 'KEEPTTL')
-retain(KEYS[1], counter, token - now, ARGV[1])
+retain(KEYS[1], counter, KEYS[2], token, now, ARGV[1])
 return text

@@ -56,7 +56,7 @@ local reply = 'released'
 local value = redis.call('GET', lock)
 local found = value and string.sub(value, 1, #owner) == owner
 if found then
-  if not broken then recordRelease(state, value, retention) end
+  if not broken then recordRelease(state, floor, value, retention) end
   -- Without a plus sign, nobody has been waiting, and the release need not look at the queue.
   if string.sub(value, -1) ~= '+' or not passOn() then redis.call('DEL', lock) end
 elseif not string.find(redis.call('HGET', state, 'released') or '', mark(owner), 1, true) then

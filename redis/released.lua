@@ -8,7 +8,7 @@
 local function mark(owner) return string.sub(owner, 1, 12) .. ' ' end
 
 -- recordRelease notes that the holder of a lock with this value has released it.
-local function recordRelease(state, value, retention)
+local function recordRelease(state, floor, value, retention)
   -- First, because a server without memory lets a script write only after it has deleted something.
   -- If the field is still there when the next holder comes, this one has lost its lease.
   -- A state that has the field also has a counter.
@@ -20,7 +20,9 @@ local function recordRelease(state, value, retention)
     local last = string.match(value, '^%w+:%d+:(%d+)')
     redis.call('HSET', state, 'counter', last)
     redis.call('PEXPIRE', state, ms, 'NX')
-    redis.call('PEXPIREAT', state, string.format('%.0f', last / 1000 + ms), 'GT') -- the clock may have gone back
+    if last - (redis.call('GET', floor) or 0) > 0 then -- the clock may have gone back; see retain in tokens.lua
+      redis.call('PEXPIREAT', state, string.format('%.0f', last / 1000 + ms), 'GT')
+    end
   end
   redis.call('PEXPIRE', state, ms, 'GT') -- so that a repeated release gets its answer
 end

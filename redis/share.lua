@@ -28,7 +28,9 @@ local function isFrozen(waiter, waiterTTL)
   local since = silent and string.match(silent, waiter .. ' (%d+)')
   if since and now - since > waiterTTL * 1000 then return true end
   if not since then redis.pcall('HSET', state, 'silent', string.format('%s %.0f', waiter, now)) end -- needs memory, and a refusal must not
-  retain(state, counter, math.max(waiterTTL * 1000, (counter or 0) - now), retention) -- the field must outlast the waiter's TTL
+  retain(state, counter, floor, tonumber(counter or 0), now, retention)
+  local ms = retention == '' and 'DEFAULT_RETENTION' or retention
+  redis.call('PEXPIRE', state, string.format('%.0f', ms + waiterTTL), 'GT') -- the field must outlast the waiter's TTL
   return false
 end
 
@@ -68,7 +70,7 @@ if not joins then
   redis.call('HSET', state, 'counter', token)
 end
 -- Each time, because the counter does not change while the lock is shared.
-retain(state, counter, token - now, retention)
+retain(state, counter, floor, token + 0, now, retention)
 if joins then tick(floor) end -- a process of format 3 may have issued the token
 if not shared then
   redis.call('HDEL', state, 'holder')

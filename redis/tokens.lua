@@ -17,13 +17,16 @@ local function tick(floor)
   return before + 1, text, now
 end
 
--- retain makes the key with a name's counter last for the retention, counted from when the clock
--- has passed the token, which is so many microseconds ahead. An empty retention is the default.
--- That never shortens an expiry, because processes of format 3 do not read the floor.
-local function retain(key, hadCounter, ahead, retention)
+-- retain makes the key with a name's counter last for the retention. If neither the clock nor the
+-- floor has reached the token, only this key knows it, so the retention counts from when the clock
+-- has passed the token. An empty retention is the default. That never shortens an expiry, because
+-- processes of format 3 do not read the floor.
+local function retain(key, hadCounter, floor, token, now, retention)
   local ms = retention == '' and 'DEFAULT_RETENTION' or retention
-  -- Formatted, because Redis 7.2 would send some round numbers as 1.79e+12 (redis#13113).
-  if ahead > 0 then ms = string.format('%.0f', ms + ahead / 1000) end
+  if token > now and token > tonumber(redis.call('GET', floor) or 0) then
+    -- Formatted, because Redis 7.2 would send some round numbers as 1.79e+12 (redis#13113).
+    ms = string.format('%.0f', ms + (token - now) / 1000)
+  end
   if retention ~= '' then
     redis.call('PEXPIRE', key, ms)
   elseif hadCounter or redis.call('PEXPIRE', key, ms, 'NX') == 0 then
@@ -49,7 +52,7 @@ local function issue(state, floor, counter, previousHolder, count, min, retentio
   end
   if previousHolder then redis.call('HSET', state, 'lost', previousHolder) end
   redis.call('HSET', state, 'counter', lastText, 'holder', firstText)
-  retain(state, counter, last - now, retention)
+  retain(state, counter, floor, last, now, retention)
   return firstText, lastText, now
 end
 
