@@ -44,6 +44,7 @@ if min ~= '0' then
   if min - reached > MAX_AHEAD then return string.format('ahead %.0f', now) end
 end
 
+-- The package comment describes an entry of the queue.
 local entry = mode and table.concat({attempt, mode, ttl, count, min, channel}, ' ')
 if value then
   local left = redis.call('PTTL', lock)

@@ -30,7 +30,7 @@ type driver struct {
 
 // answer is what acquire.lua or share.lua has said about an attempt.
 type answer struct {
-	kind   string        // the first word: granted, held, queued or unheard
+	kind   string        // replyGranted, replyHeld, replyQueued or replyUnheard
 	grant  lease.Grant   // if the lock was granted
 	left   time.Duration // otherwise for how long the holder has the lock, unless it is renewed
 	value  value         // and what the lock contains
@@ -78,7 +78,7 @@ func (d *driver) acquire(ctx context.Context, r lease.Request, mode waitMode) (a
 // grantOf reads the reply of a script that may have granted a lock.
 func (d *driver) grantOf(ctx context.Context, r lease.Request, res redisnode.Result) (answer, error) {
 	a, err := answerOf(res, r)
-	if a.kind == "granted" {
+	if a.kind == replyGranted {
 		d.warnOfEviction(ctx)
 		err = d.replicas.check(res)
 	}
@@ -99,22 +99,22 @@ func answerOf(res redisnode.Result, r lease.Request) (answer, error) {
 	a := answer{kind: words[0], sentAt: res.SentAt, mayHaveDuplicate: res.Repeated}
 	words = append(words, "", "", "") // so that there are at least three more
 	switch a.kind {
-	case "granted":
+	case replyGranted:
 		g := lease.Grant{First: token(words[1]), Last: token(words[2]), Since: res.SentAt, TTL: r.TTL.Truncate(time.Millisecond), HolderMissing: true}
 		if g.First < 1 || g.Last < g.First {
 			return answer{}, res.Unexpected()
 		}
 		a.grant = g
-	case "held", "unheard":
+	case replyHeld, replyUnheard:
 		a.left, a.value = redisnode.Millis(words[1]), valueOf(words[2:])
-	case "queued":
+	case replyQueued:
 		a.left, a.value = redisnode.Millis(words[1]), valueOf(words[3:])
 		a.place, _ = strconv.Atoi(words[2])
-	case "cancelled": // only Break can cause this: we never continue an attempt that we cancelled ourselves
+	case replyCancelled: // only Break can cause this: we never continue an attempt that we cancelled ourselves
 		return answer{}, &fencelock.LostError{Reason: fencelock.Deleted}
-	case "ahead":
+	case replyAhead:
 		return answer{}, lease.Unfit(fmt.Errorf("redis: MinToken(%d) is more than a day ahead of the server, which is at %s; check where the number comes from", r.Min, words[1]))
-	case "full":
+	case replyFull:
 		return answer{}, lease.Unfit(fmt.Errorf("%w: the token counter has reached 2^53; check who writes to it", fencelock.ErrRegressed))
 	default:
 		return answer{}, res.Unexpected()
@@ -128,7 +128,7 @@ func (d *driver) Try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 	if err != nil {
 		return lease.Grant{}, err
 	}
-	if a.kind != "granted" {
+	if a.kind != replyGranted {
 		return lease.Grant{}, d.refusal(r, a)
 	}
 	a.grant.State = grantState{a.mayHaveDuplicate}
@@ -167,7 +167,7 @@ func (d *driver) Renew(ctx context.Context, rs []lease.Request, gs []lease.Grant
 		}
 	}
 	for i, res := range d.node.RunAll(ctx, calls) {
-		if errs[i] = leaseError(res, "renewed"); errs[i] == nil {
+		if errs[i] = leaseError(res, replyRenewed); errs[i] == nil {
 			gs[i].Since, gs[i].TTL = res.SentAt, rs[i].TTL.Truncate(time.Millisecond)
 		}
 	}
@@ -184,7 +184,7 @@ func (d *driver) Release(ctx context.Context, r lease.Request, g lease.Grant) er
 		keys = append(keys, d.cancelledKey(r))
 	}
 	res := d.node.Run(ctx, releaseScript.Call(keys, owner(r.Attempt, g.First), d.retention))
-	return final(res, leaseError(res, "released"))
+	return final(res, leaseError(res, replyReleased))
 }
 
 // Keep implements lease.Keeper.
@@ -195,10 +195,10 @@ func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left 
 	}
 	ms := strconv.FormatInt(left.Milliseconds()+1, 10) // rounded up
 	res := d.node.Run(ctx, keepScript.Call(keys, owner(r.Attempt, g.First), ms, d.retention))
-	if words, err := res.Words(1); err == nil && words[0] == "lost" {
+	if words, err := res.Words(1); err == nil && words[0] == replyLost {
 		return d.Release(ctx, r, g) // finds out whether an earlier call has released the lock
 	}
-	return final(res, leaseError(res, "kept"))
+	return final(res, leaseError(res, replyKept))
 }
 
 // Undo implements lease.Driver.
@@ -233,9 +233,9 @@ func leaseError(res redisnode.Result, want string) error {
 		return err
 	case words[0] == want:
 		return nil
-	case words[0] == "taken":
+	case words[0] == replyTaken:
 		return &fencelock.LostError{Reason: fencelock.Taken}
-	case words[0] == "gone":
+	case words[0] == replyGone:
 		return &fencelock.LostError{Reason: fencelock.Deleted}
 	}
 	return res.Unexpected()

@@ -137,9 +137,9 @@ func (f *Fence) write(ctx context.Context, s *redisnode.Script, name string, t f
 	}
 	number, open := f.calls.begin(name)
 	defer f.calls.end(name, number)
-	mode := "write"
+	mode := modeWrite
 	if f.strict {
-		mode = "strict"
+		mode = modeStrict
 	}
 	words := []string{t.String(), mode, strconv.FormatInt(number, 10), open}
 	for _, a := range args {
@@ -158,9 +158,9 @@ func (f *Fence) result(name string, t fencelock.Token, res redisnode.Result) (an
 	switch err, reply := res.Err, redisnode.ServerText(res.Err); {
 	case err == nil:
 		return replyIn(name, res)
-	case strings.HasPrefix(reply, "STALE "):
+	case strings.HasPrefix(reply, errorStale):
 		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply)}
-	case strings.HasPrefix(reply, "WRITTEN "):
+	case strings.HasPrefix(reply, errorWritten):
 		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply) + 1}
 	case res.Unsent, redisnode.IsAnswer(err):
 		return nil, fmt.Errorf("fencelock: fence %q: %w", name, err)

@@ -29,7 +29,7 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 	}
 	// If the lock is shared, its shares remain for now. But they are worth nothing without the lock, and share.lua deletes them
 	// before others share it with a new token.
-	res := d.node.Run(ctx, releaseScript.Call(keys, owner(by, first), d.retention, "break"))
+	res := d.node.Run(ctx, releaseScript.Call(keys, owner(by, first), d.retention, modeBreak))
 	return final(res, res.Err)
 }
 

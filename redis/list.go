@@ -11,7 +11,7 @@ import (
 
 var _ fencelock.Lister = (*Locker)(nil)
 
-var listScript = redisnode.IfLock(statusLua)
+var listScript = redisnode.IfLock(withConstants(statusLua))
 
 // List implements [fencelock.Lister]. It runs SCAN on each master, so it takes about one round trip
 // for every 1,000 keys of the database, whatever the prefix is. Sharding proxies do not offer SCAN.

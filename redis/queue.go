@@ -79,20 +79,20 @@ func (w *waiter) wait(ctx context.Context) (lease.Grant, error) {
 		switch {
 		case err != nil:
 			return lease.Grant{}, err
-		case a.kind == "granted":
+		case a.kind == replyGranted:
 			a.grant.State = grantState{w.mayHaveDuplicate || w.hasEntryOfAnotherMode()}
 			return a.grant, nil
-		case a.kind == "held" && w.mode != noQueue: // by a client that uses SET NX and knows no queue, so the engine polls
+		case a.kind == replyHeld && w.mode != noQueue: // by a client that uses SET NX and knows no queue, so the engine polls
 			a.mayHaveDuplicate = w.mayHaveDuplicate
 			return lease.Grant{}, w.d.refusal(w.r, a)
 		}
 		w.r.HeldBy(a.value.holder)
 		w.r.Refused(a.left)
 		switch a.kind {
-		case "unheard":
+		case replyUnheard:
 			w.noteUnheard()
 			continue
-		case "queued":
+		case replyQueued:
 			w.noteQueued()
 		}
 		select {
@@ -183,7 +183,7 @@ func (w *waiter) grantIn(message string, a answer) (lease.Grant, bool) {
 		State: grantState{w.mayHaveDuplicate}, HolderMissing: true,
 	}
 	// If the message is older than the answer, its grant has expired since.
-	current := a.kind == "queued" && g.First > a.value.last && g.Last >= g.First
+	current := a.kind == replyQueued && g.First > a.value.last && g.Last >= g.First
 	timely := time.Since(g.Since) < w.r.TTL/2
 	return g, current && timely && w.d.replicas.n == 0 // replicas confirm only what we ask for
 }

@@ -20,7 +20,7 @@ local function passOn()
   repeat
     local entry = redis.pcall('LPOP', queue) -- fails if we have emptied the queue in a slot that is moving
     if type(entry) ~= 'string' then return false end
-    attempt, mode, ttl, count, min, channel = string.match(entry, '^(%x+) (%l+) (%d+) (%d+) (%d+) (.*)$')
+    attempt, mode, ttl, count, min, channel = string.match(entry, QUEUE_ENTRY)
     -- A process that was subscribed here and is not any more has crashed, or will queue again.
   until mode == 'reserve' or mode and (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) > 0
 

@@ -38,24 +38,25 @@ var (
 	//go:embed fence.lua
 	fenceLua string
 
-	acquireScript      = redisnode.NewScript(withLimits(tokensLua + acquireLua))
-	releaseScript      = redisnode.NewScript(withLimits(releasedLua + strings.Replace(releaseLua, "TOKENS_LUA", tokensLua, 1)))
+	acquireScript      = redisnode.NewScript(withConstants(tokensLua + acquireLua))
+	releaseScript      = redisnode.NewScript(withConstants(releasedLua + strings.Replace(releaseLua, "TOKENS_LUA", tokensLua, 1)))
 	renewScript        = redisnode.NewScript(renewLua)
-	keepScript         = redisnode.NewScript(withLimits(releasedLua + keepLua))
-	shareScript        = redisnode.NewScript(withLimits(tokensLua + shareLua))
+	keepScript         = redisnode.NewScript(withConstants(releasedLua + keepLua))
+	shareScript        = redisnode.NewScript(withConstants(tokensLua + shareLua))
 	renewShareScript   = redisnode.NewScript(renewShareLua)
 	releaseShareScript = redisnode.NewScript(releaseShareLua)
-	statusScript       = redisnode.NewScript(statusLua)
-	nextScript         = redisnode.NewScript(withLimits(tokensLua + nextLua))
+	statusScript       = redisnode.NewScript(withConstants(statusLua))
+	nextScript         = redisnode.NewScript(withConstants(tokensLua + nextLua))
 	admitScript        = redisnode.NewScript(admitLua)
 	setScript          = redisnode.NewScript(fenceLua)
 )
 
-// withLimits puts the limits that Go defines into a script.
-func withLimits(script string) string {
+// withConstants puts what several scripts, or Go and a script, must agree on into a script.
+func withConstants(script string) string {
 	return strings.NewReplacer(
 		"MAX_AHEAD", strconv.FormatInt(lease.MaxAhead, 10),
 		"DEFAULT_RETENTION", millis(defaultRetention),
+		"QUEUE_ENTRY", `'^(%x+) (%l+) (%d+) (%d+) (%d+) (.*)$'`, // see the package comment
 	).Replace(script)
 }
 

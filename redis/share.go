@@ -39,7 +39,7 @@ func (d *driver) share(ctx context.Context, r lease.Request, mode waitMode) (ans
 	switch {
 	case err != nil && queued.kind != "" && lease.IsDefinite(err):
 		return answer{}, lease.NeedsUndo(err) // the first call has left something
-	case err == nil && a.kind == "held" && queued.kind != "" && queued.kind != "granted":
+	case err == nil && a.kind == replyHeld && queued.kind != "" && queued.kind != replyGranted:
 		queued.mayHaveDuplicate = a.mayHaveDuplicate
 		return queued, nil
 	}
@@ -55,12 +55,12 @@ func (d *driver) releaseShare(ctx context.Context, r lease.Request, mayHaveDupli
 	}
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.ownKey(r.Key, sharesKey), d.cancelledKey(r)}
 	res := d.node.Run(ctx, releaseShareScript.Call(keys, shareOf(r), strconv.FormatInt(remember, 10)))
-	if words, err := res.Words(1); err == nil && words[0] == "last" {
+	if words, err := res.Words(1); err == nil && words[0] == replyLast {
 		// The share is released, whatever has become of the lock since.
 		res = d.node.Run(ctx, releaseScript.Call(d.keys(r.Key), owner(r.Attempt, 0), d.retention))
 		return final(res, res.Err)
 	}
-	return final(res, leaseError(res, "released"))
+	return final(res, leaseError(res, replyReleased))
 }
 
 func (d *driver) renewShareCall(r lease.Request) redisnode.Call {

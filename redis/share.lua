@@ -37,7 +37,7 @@ end
 -- Only processes that listen count, because we cannot see whether the others are still alive.
 local entry, woken = nil, {}
 for _, e in ipairs(redis.call('LRANGE', queue, 0, -1)) do
-  local id, mode, waiterTTL, channel = string.match(e, '^(%x+) (%l+) (%d+) %d+ %d+ (.*)$')
+  local id, mode, waiterTTL, _, _, channel = string.match(e, QUEUE_ENTRY)
   if id == attempt then
     entry = e
   elseif mode ~= 'reserve' and (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) > 0 then

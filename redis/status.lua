@@ -5,7 +5,7 @@
 -- Reply: MS COUNTER WAITERS SHARES VALUE, where the value of the lock is missing if it is free, and may contain spaces
 local waiters = 0
 for _, entry in ipairs(redis.call('LRANGE', KEYS[3], 0, -1)) do
-  local mode, channel = string.match(entry, '^%x+ (%l+) %d+ %d+ %d+ (.*)$')
+  local _, mode, _, _, _, channel = string.match(entry, QUEUE_ENTRY)
   if mode == 'reserve' or (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) > 0 then waiters = waiters + 1 end
 end
 local time = redis.call('TIME')

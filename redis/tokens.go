@@ -49,7 +49,7 @@ func (t *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error)
 	words, err := res.Words(1)
 	switch {
 	case err != nil:
-	case words[0] == "full":
+	case words[0] == replyFull:
 		err = fmt.Errorf("%w: the token counter has reached 2^53; check who writes to it", fencelock.ErrRegressed)
 	case token(words[0]) == 0:
 		err = res.Unexpected()

@@ -76,6 +76,15 @@ func (e unsentError) Unwrap() error { return e.error }
 // attemptLength is how many characters of a lock acquire.lua returns.
 const attemptLength = 32
 
+// An answer of acquire.lua begins with one of these words.
+const (
+	replyAccepted = "accepted"
+	replyNew      = "new"
+	replyHeld     = "held"
+	replyStale    = "stale"
+	replyAhead    = "ahead"
+)
+
 // voteOf reads the answer of acquire.lua to the proposal b.
 func voteOf(res redisnode.Result, b block) (vote, error) {
 	switch {
@@ -83,12 +92,12 @@ func voteOf(res redisnode.Result, b block) (vote, error) {
 		return vote{}, unsentError{res.Err}
 	case res.Err != nil:
 		return vote{}, res.Err
-	case res.Value == "accepted" || res.Value == "new":
-		return vote{verdict: accepted, counter: b.last, isNew: res.Value == "new"}, nil
+	case res.Value == replyAccepted || res.Value == replyNew:
+		return vote{verdict: accepted, counter: b.last, isNew: res.Value == replyNew}, nil
 	}
 	text, _ := res.Value.(string)
 	f := strings.SplitN(text, " ", 5)
-	verdict := map[string]verdict{"held": held, "stale": stale, "ahead": ahead}[f[0]]
+	verdict := map[string]verdict{replyHeld: held, replyStale: stale, replyAhead: ahead}[f[0]]
 	if len(f) < 5 || verdict == silent {
 		return vote{}, res.Unexpected()
 	}
