@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -50,7 +51,7 @@ func TestContendedLockWithASickNode(t *testing.T) {
 			count := compete(t, e, 8)
 			await := func(locks int64) {
 				end := count.Load() + locks
-				eventually(t, 6*generous, "the lock changes hands", func() bool { return count.Load() >= end })
+				require.Eventually(t, func() bool { return count.Load() >= end }, 6*generous, 10*time.Millisecond, "the lock changes hands")
 			}
 			await(20) // connections and scripts
 			defer disturb(e[2])()
@@ -197,7 +198,7 @@ func TestTokensRiseAfterANodeWasWiped(t *testing.T) {
 	lock := acquire(t, dial(t, e.addrs()), "x", fencelock.MinToken(ahead))
 	e.eventuallyHeld(t, "x")
 	release(t, lock)
-	eventually(t, generous, "released everywhere", func() bool { return len(e.residue()) == 0 })
+	testlock.Eventually(t, func() bool { return len(e.residue()) == 0 }, "released everywhere")
 	e[0].Do("FLUSHALL") // this node is wiped
 	e[1].Do("FLUSHALL") // and this one was not needed so far
 	last := lock.Token()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -190,11 +191,11 @@ func TestReleaseIsRepeatedAfterMISCONF(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(e[2].Dir(), "dump.rdb"), 0o700)) // so that saving fails
 	e[2].Do("CONFIG", "SET", "save", "3600 1")
 	e[2].Do("BGSAVE")
-	eventually(t, generous, "saving fails", func() bool { return e[2].Info("persistence")["rdb_last_bgsave_status"] == "err" })
+	testlock.Eventually(t, func() bool { return e[2].Info("persistence")["rdb_last_bgsave_status"] == "err" }, "saving fails")
 	require.NoError(t, l.driver.Release(within(t, generous), r, g))
-	eventually(t, generous, "the node refuses", func() bool { return e[2].Info("errorstats")["errorstat_MISCONF"] != "" })
+	testlock.Eventually(t, func() bool { return e[2].Info("errorstats")["errorstat_MISCONF"] != "" }, "the node refuses")
 	e[2].Do("CONFIG", "SET", "save", "")
-	eventually(t, generous, "released", func() bool { return len(e.residue()) == 0 })
+	testlock.Eventually(t, func() bool { return len(e.residue()) == 0 }, "released")
 }
 
 // If most nodes will never allow the release, its caller need not wait for the TTL to learn that.
@@ -222,10 +223,10 @@ func TestWaitersSubscribeSoonAfterAnOutage(t *testing.T) {
 	d.listen(within(t, generous))
 	require.False(t, d.isListening())
 	proxies.Heal()
-	eventually(t, listenAgain/2, "subscribed", func() bool {
+	require.Eventually(t, func() bool {
 		d.listen(within(t, generous))
 		return d.isListening()
-	})
+	}, listenAgain/2, 10*time.Millisecond, "subscribed")
 }
 
 // If a node is a cluster, a slot that moves is no reason for Acquire to fail.

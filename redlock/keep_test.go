@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -29,9 +30,9 @@ func TestAProposalThatArrivesAfterMinHoldTakesNothing(t *testing.T) {
 	require.NoError(t, err)
 	late.Wait()
 	require.NoError(t, l.driver.Keep(within(t, generous), r, g, time.Hour))
-	eventually(t, generous, "the node that lacks the lock knows its token", func() bool {
+	testlock.Eventually(t, func() bool {
 		return e[0].Do("HGET", stateKey("x"), "counter") == g.Last.String()
-	})
+	}, "the node that lacks the lock knows its token")
 	late.Release()
 	require.NoError(t, l.driver.wait(within(t, generous)))
 
@@ -51,11 +52,11 @@ func TestANodeThatMissesMinHoldIsReleased(t *testing.T) {
 	proxy.Cut()
 	require.NoError(t, l.driver.Keep(within(t, generous), r, g, time.Hour))
 	n := l.driver.nodes[0]
-	eventually(t, generous, "a release waits for the node", func() bool {
+	testlock.Eventually(t, func() bool {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return n.retrying
-	})
+	}, "a release waits for the node")
 	proxy.Heal()
 	require.NoError(t, l.driver.wait(within(t, generous)))
 

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/locktest"
 )
@@ -135,28 +136,18 @@ func ownKeys(name string) []string {
 	return d.keys(d.prefix + name)
 }
 
-// eventually polls for a state.
-func eventually(tb testing.TB, within time.Duration, what string, is func() bool) {
-	tb.Helper()
-	for end := time.Now().Add(within); !is(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			tb.Fatalf("not within %v: %s", within, what)
-		}
-	}
-}
-
 // eventuallyHeld waits until all nodes have accepted name's holder, not just a
 // majority.
 func (e ensemble) eventuallyHeld(tb testing.TB, name string) {
 	tb.Helper()
-	eventually(tb, generous, "held at all nodes", func() bool {
+	testlock.Eventually(tb, func() bool {
 		for _, s := range e {
 			if s.Do("EXISTS", "fencelock/"+name) == int64(0) {
 				return false
 			}
 		}
 		return true
-	})
+	}, "held at all nodes")
 }
 
 func within(tb testing.TB, d time.Duration) context.Context {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -23,7 +24,7 @@ func TestHungNodeDelaysNothing(t *testing.T) {
 	e := start(t, 3)
 	l := dialWithoutTimeouts(t, e.addrs())
 	release(t, acquire(t, l, "x")) // for a new name, an attempt does wait for a moment
-	eventually(t, generous, "released everywhere", func() bool { return len(e.residue()) == 0 })
+	testlock.Eventually(t, func() bool { return len(e.residue()) == 0 }, "released everywhere")
 	e[2].Pause()
 	defer e[2].Resume()
 	ctx := within(t, generous)
@@ -46,12 +47,12 @@ func TestPartialRenewalKeepsTheLock(t *testing.T) {
 	e.eventuallyHeld(t, "x") // otherwise the lock may get there after the deletion
 	e[0].Do("DEL", "fencelock/x")
 	renewals := e[1].Calls("pexpire")
-	eventually(t, generous, "two renewals", func() bool { return e[1].Calls("pexpire") >= renewals+2 })
+	testlock.Eventually(t, func() bool { return e[1].Calls("pexpire") >= renewals+2 }, "two renewals")
 	require.NoError(t, lock.Err())
 	require.Zero(t, e[0].Do("EXISTS", "fencelock/x"), "a renewal has put the lock back")
 	_, err := other.TryAcquire(within(t, generous), "x")
 	require.ErrorIs(t, err, fencelock.ErrHeld)
-	eventually(t, generous, "the attempt that failed is gone", func() bool { return e[0].Do("EXISTS", "fencelock/x") == int64(0) })
+	testlock.Eventually(t, func() bool { return e[0].Do("EXISTS", "fencelock/x") == int64(0) }, "the attempt that failed is gone")
 
 	e[1].Do("DEL", "fencelock/x") // now the quorum is gone
 	select {
@@ -60,7 +61,7 @@ func TestPartialRenewalKeepsTheLock(t *testing.T) {
 		t.Fatal("the holder was not notified of the loss")
 	}
 	require.ErrorIs(t, lock.Err(), fencelock.ErrLost)
-	eventually(t, generous, "the last key is given up", func() bool { return e[2].Do("EXISTS", "fencelock/x") == int64(0) })
+	testlock.Eventually(t, func() bool { return e[2].Do("EXISTS", "fencelock/x") == int64(0) }, "the last key is given up")
 }
 
 // Requests may reach a slow node after the lock has been released. They must not leave a lock there that nobody has.
@@ -75,14 +76,14 @@ func TestSlowNodeKeepsNothing(t *testing.T) {
 		release(t, acquire(t, l, name))
 	}
 	e[2].Resume()
-	eventually(t, generous, "the slow node knows the tokens, and keeps no locks", func() bool {
+	testlock.Eventually(t, func() bool {
 		for _, name := range names {
 			if e[0].Do("HGET", stateKey(name), "counter") != e[2].Do("HGET", stateKey(name), "counter") {
 				return false
 			}
 		}
 		return len(e.residue()) == 0
-	})
+	}, "the slow node knows the tokens, and keeps no locks")
 }
 
 // If a release does not reach a node, it is repeated until the node is back.
@@ -96,14 +97,14 @@ func TestReleaseIsRepeatedForANodeThatWasAway(t *testing.T) {
 	p.Cut()
 	release(t, lock)
 	n := l.driver.nodes[2]
-	eventually(t, generous, "the first release has failed", func() bool {
+	testlock.Eventually(t, func() bool {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return n.retrying
-	})
+	}, "the first release has failed")
 	require.EqualValues(t, 1, e[2].Do("EXISTS", "fencelock/x"))
 	p.Heal()
-	eventually(t, generous, "released", func() bool { return len(e.residue()) == 0 })
+	testlock.Eventually(t, func() bool { return len(e.residue()) == 0 }, "released")
 }
 
 // A node that is away for long must not cost more and more memory.
@@ -125,10 +126,10 @@ func TestFewReleasesAreKeptForADeadNode(t *testing.T) {
 	}
 	count, _ := pending()
 	require.LessOrEqual(t, count, maxPending+retryBatch)
-	eventually(t, generous, "they are given up when the TTL is over", func() bool {
+	testlock.Eventually(t, func() bool {
 		count, retrying := pending()
 		return count == 0 && !retrying
-	})
+	}, "they are given up when the TTL is over")
 }
 
 // If all nodes refuse an attempt, there is nothing to release.
@@ -171,7 +172,7 @@ func TestServersMayForgetTheScripts(t *testing.T) {
 		s.Do("SCRIPT", "FLUSH")
 	}
 	before := e[0].Calls("pexpire")
-	eventually(t, generous, "a renewal", func() bool { return e[0].Calls("pexpire") > before })
+	testlock.Eventually(t, func() bool { return e[0].Calls("pexpire") > before }, "a renewal")
 	release(t, lock)
 	for _, s := range e {
 		s.Do("SCRIPT", "FLUSH")
@@ -361,13 +362,13 @@ func TestStatus(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	eventually(t, generous, "there is one waiter", func() bool { return status().Waiters == 1 })
+	testlock.Eventually(t, func() bool { return status().Waiters == 1 }, "there is one waiter")
 	e[0].Kill()
 	e[1].Kill()
 	require.True(t, status().Held, "three of five are left")
 	cancel()
 	waiting.Wait()
-	eventually(t, generous, "there is none", func() bool { return status().Waiters == 0 })
+	testlock.Eventually(t, func() bool { return status().Waiters == 0 }, "there is none")
 	release(t, lock)
 	require.False(t, status().Held)
 	require.GreaterOrEqual(t, status().Token, lock.Token())
@@ -466,9 +467,9 @@ func TestLateProposalIsRefusedAfterAJumpOfTheTokens(t *testing.T) {
 	release(t, acquire(t, l, "x"))
 	delayed.Wait()
 	defer delayed.Release()
-	eventually(t, generous, "node 0 has learned that the proposal is over", func() bool {
+	testlock.Eventually(t, func() bool {
 		return e[0].Do("HGET", stateKey("x"), "counter") != nil
-	})
+	}, "node 0 has learned that the proposal is over")
 	_, err := late.Replay(0)
 	require.NoError(t, err)
 	require.Nil(t, e[0].Do("GET", "fencelock/x"))

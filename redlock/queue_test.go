@@ -16,6 +16,7 @@ import (
 	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/redisnode"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -37,14 +38,14 @@ func waitInQueue(t *testing.T, e ensemble, l *Locker, name string, waiting int64
 
 func (e ensemble) eventuallyQueued(t *testing.T, name string, waiting int64) {
 	t.Helper()
-	eventually(t, generous, "in the queues of all nodes", func() bool {
+	testlock.Eventually(t, func() bool {
 		for _, s := range e {
 			if s.Do("ZCARD", queueKey(name)) != waiting {
 				return false
 			}
 		}
 		return true
-	})
+	}, "in the queues of all nodes")
 }
 
 func receive(t *testing.T, got chan fencelock.Lock) fencelock.Lock {
@@ -102,19 +103,19 @@ func TestAWaiterThatOnlyAMinorityWakesSubscribesAtTheOtherNodes(t *testing.T) {
 	gotX := waitInQueue(t, e, l, "x", 1)
 	subscribers := func() int { return len(e[0].Do("PUBSUB", "CHANNELS").([]any)) }
 	for _, n := range l.driver.nodes {
-		eventually(t, generous, "subscribed", func() bool { return n.subscribe(within(t, generous)) == nil })
+		testlock.Eventually(t, func() bool { return n.subscribe(within(t, generous)) == nil }, "subscribed")
 	}
 	l.driver.waiters.mu.Lock()
 	l.driver.nodes[0].unsubscribe()
 	l.driver.nodes[0].unsubscribe = nil
 	l.driver.waiters.mu.Unlock()
-	eventually(t, generous, "node 0 has no subscriber", func() bool { return subscribers() == 0 })
+	testlock.Eventually(t, func() bool { return subscribers() == 0 }, "node 0 has no subscriber")
 
 	e[2].Pause()
 	defer e[2].Resume()
 	release(t, x)
 	release(t, receive(t, gotX))
-	eventually(t, generous, "the Locker subscribes at node 0 again", func() bool { return subscribers() == 1 })
+	testlock.Eventually(t, func() bool { return subscribers() == 1 }, "the Locker subscribes at node 0 again")
 	release(t, y)
 	release(t, receive(t, gotY))
 }
@@ -144,9 +145,9 @@ func TestDeadWaiterIsPassedOver(t *testing.T) {
 	got := waitInQueue(t, e, dial(t, e.addrs()), "x", 2)
 	proxies.Cut()
 	for _, s := range e {
-		eventually(t, generous, "the connection is closed", func() bool {
+		testlock.Eventually(t, func() bool {
 			return len(s.Do("PUBSUB", "CHANNELS").([]any)) == 1
-		})
+		}, "the connection is closed")
 	}
 	release(t, lock)
 	release(t, receive(t, got))
@@ -195,7 +196,7 @@ func TestWaitingWithoutPublishSubscribe(t *testing.T) {
 				got <- lock
 			}()
 			before := e.scriptCalls()
-			eventually(t, generous, "it asks again", func() bool { return e.scriptCalls() > before+3*len(e) })
+			testlock.Eventually(t, func() bool { return e.scriptCalls() > before+3*len(e) }, "it asks again")
 			release(t, lock)
 			release(t, receive(t, got))
 		})
@@ -227,7 +228,7 @@ func TestBusyProcessNoticesThatOthersPoll(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, generous, "it is busy", func() bool { return locks.Load() > 4 })
+	testlock.Eventually(t, func() bool { return locks.Load() > 4 }, "it is busy")
 	release(t, acquire(t, dial(t, e.addrs()), "x"))
 	require.False(t, busy.driver.CanQueue(within(t, generous)))
 }
@@ -246,10 +247,10 @@ func TestSubscribesOnlyToWait(t *testing.T) {
 	lock := acquire(t, l, "x")
 	require.Zero(t, channels())
 	got := waitInQueue(t, e, other, "x", 1)
-	eventually(t, generous, "subscribed at all nodes", func() bool { return channels() == len(e) })
+	testlock.Eventually(t, func() bool { return channels() == len(e) }, "subscribed at all nodes")
 	release(t, lock)
 	release(t, receive(t, got))
-	eventually(t, generous, "nothing is left", func() bool { return len(e.residue()) == 0 })
+	testlock.Eventually(t, func() bool { return len(e.residue()) == 0 }, "nothing is left")
 }
 
 // listen returns the attempts that the node wakes.

@@ -13,6 +13,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/redisnode"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -350,5 +351,5 @@ func TestStatusCountsNoCrashedWaiters(t *testing.T) {
 	isListed := func() bool { return strings.Contains(n.run(statusScript.Call(n.keys())).Value.(string), attemptID(2)) }
 	require.True(t, isListed())
 	stop()
-	eventually(t, generous, "the waiter is no longer listed", func() bool { return !isListed() })
+	testlock.Eventually(t, func() bool { return !isListed() }, "the waiter is no longer listed")
 }

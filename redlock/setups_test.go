@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/locktest"
 )
@@ -252,9 +253,9 @@ func TestEachRequestFailsInTurn(t *testing.T) {
 					l := open(t, nodes, fencelock.TTL(time.Hour), NodeTimeout(generous))
 					useLock(t, l, other, fmt.Sprint("request ", n), faulty > 1)
 					require.NoError(t, l.Close(within(t, generous)))
-					eventually(t, 2*generous, fmt.Sprint("nothing is left after request ", n), func() bool {
+					testlock.Eventually(t, func() bool {
 						return len(e.keysOfLocks()) == 0
-					})
+					}, fmt.Sprint("nothing is left after request ", n))
 					if !hit.Load() {
 						require.Greater(t, n, int64(6), "hardly anything was sent")
 						return
@@ -301,10 +302,10 @@ func useLock(t *testing.T, l, other *Locker, name string, mayFail bool) {
 	}
 	got := make(chan error, 1)
 	go func() { got <- get() }()
-	eventually(t, generous, name+": it waits", func() bool {
+	testlock.Eventually(t, func() bool {
 		s, err := other.Status(ctx, name)
 		return err == nil && s.Waiters > 0
-	})
+	}, name+": it waits")
 	release(t, first)
 	require.NoError(t, <-got, name)
 	require.Greater(t, lock.Token(), first.Token())

@@ -94,7 +94,7 @@ func TestTokensThatCannotBeUsed(t *testing.T) {
 		if c.is != nil {
 			require.ErrorIs(t, err, c.is, what)
 		}
-		eventually(t, generous, "nothing is left", func() bool { return len(e.residue()) == 0 })
+		testlock.Eventually(t, func() bool { return len(e.residue()) == 0 }, "nothing is left")
 	}
 }
 
@@ -155,11 +155,11 @@ func TestTokenThatComesAfterAClockJumpIsNotUsed(t *testing.T) {
 	lock := acquire(t, other, "x")
 	require.EqualValues(t, 1, lock.Token())
 	close(answer)
-	eventually(t, generous, "the late token has been issued", func() bool {
+	testlock.Eventually(t, func() bool {
 		src.mu.Lock()
 		defer src.mu.Unlock()
 		return src.names["x"] == 2
-	})
+	}, "the late token has been issued")
 	require.NoError(t, lock.Err())
 	release(t, lock)
 	lock = receive(t, got)
