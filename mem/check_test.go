@@ -12,8 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/testlock"
 )
 
 // lockerWithDriver returns a Locker whose driver is made from this package's.
@@ -28,13 +30,8 @@ func lockerWithDriver(t *testing.T, from func(*driver) lease.Driver, opts ...fen
 
 func unchanged(d *driver) lease.Driver { return d }
 
-// levels returns the level of each finding by its id.
-func levels(findings []fencelock.Finding) map[string]fencelock.Level {
-	byID := make(map[string]fencelock.Level)
-	for _, f := range findings {
-		byID[f.ID] = f.Level
-	}
-	return byID
+func survey(questions ...checkup.Question) func(context.Context) (checkup.Report, error) {
+	return func(ctx context.Context) (checkup.Report, error) { return checkup.Run(ctx, questions...) }
 }
 
 var onlyTrialOK = map[string]fencelock.Level{"trial": fencelock.LevelOK}
@@ -97,7 +94,7 @@ func TestTheTrialFailsOnAFaultyServer(t *testing.T) {
 				})
 				findings, err := l.Check(t.Context())
 				require.NoError(t, err)
-				require.Equal(t, map[string]fencelock.Level{"trial": fencelock.LevelFailure}, levels(findings))
+				require.Equal(t, map[string]fencelock.Level{"trial": fencelock.LevelFailure}, testlock.Findings(findings).Levels())
 				require.Regexp(t, c.message, findings[0].Message)
 			})
 		})
@@ -105,7 +102,6 @@ func TestTheTrialFailsOnAFaultyServer(t *testing.T) {
 }
 
 func TestTheTrialNoticesThatWaitersAreNotWoken(t *testing.T) {
-	noSettings := func(context.Context) ([]fencelock.Finding, error) { return nil, nil }
 	withoutQueue := func(d *driver) lease.Driver { return struct{ lease.Driver }{d} }
 	warned := map[string]fencelock.Level{"trial": fencelock.LevelOK, "wake-up": fencelock.LevelWarning}
 	for name, c := range map[string]struct {
@@ -121,10 +117,10 @@ func TestTheTrialNoticesThatWaitersAreNotWoken(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c.checkup.Settings = noSettings
+				c.checkup.Survey = survey()
 				findings, err := lockerWithDriver(t, c.from).engine.Check(t.Context(), c.checkup)
 				require.NoError(t, err)
-				require.Equal(t, c.want, levels(findings))
+				require.Equal(t, c.want, testlock.Findings(findings).Levels())
 			})
 		})
 	}
@@ -142,7 +138,7 @@ func TestTheTrialComparesTheRoundTripWithTheTTL(t *testing.T) {
 			findings, err := l.Check(t.Context())
 			require.NoError(t, err)
 			require.Contains(t, findings[0].Message, "one winner in 5 races; round trip 200.0 ms")
-			require.Equal(t, want, levels(findings)["latency"], "TTL %v", ttl)
+			require.Equal(t, want, testlock.Findings(findings).Levels()["latency"], "TTL %v", ttl)
 		})
 	}
 }
@@ -155,7 +151,7 @@ func TestChecksLeaveABoundedNumberOfRecords(t *testing.T) {
 			assert.NoError(t, err)
 			findings, err := l.Check(t.Context())
 			assert.NoError(t, err)
-			assert.Equal(t, onlyTrialOK, levels(findings))
+			assert.Equal(t, onlyTrialOK, testlock.Findings(findings).Levels())
 		}
 		for range 10 {
 			check()

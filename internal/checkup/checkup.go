@@ -24,6 +24,10 @@ import (
 // trial can run. Any other answer takes the trial's place.
 const Trial = "trial"
 
+// WakeUp is the id of the finding that waiters are not woken. If a [Survey] has found that, the
+// trial does not look for it again.
+const WakeUp = "wake-up"
+
 // Answer is what a [Question] has found. The zero Answer gives no finding.
 type Answer struct {
 	findings   []fencelock.Finding // without their id
@@ -46,6 +50,13 @@ func Warning(message, fix string) Answer { return answer(fencelock.LevelWarning,
 
 // Failure says what has been proven not to work.
 func Failure(message, fix string) Answer { return answer(fencelock.LevelFailure, message, fix) }
+
+// Forbidden is the answer if the server denies the names of the check. It proves nothing about
+// other names, which an account may have been granted one by one.
+func Forbidden(err error, fix string) Answer {
+	return Failure("the check's own names are forbidden, so the trial cannot run; "+
+		"your locks fail too, unless their names are allowed: "+err.Error(), fix)
+}
 
 // SkipTrial returns a as the reason to leave the trial out, because it would do harm or fail for
 // the same cause. The trial's finding is then unknown, and points to this one.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 
 	"github.com/fencelock/fencelock"
@@ -31,6 +30,10 @@ type Checkup struct {
 	// If NewDriver is nil, all borrow the Locker's own driver, which must then send every attempt to
 	// the server and leave the option Backoff to the engine. The trial never calls its Idle.
 	NewDriver func(s option.Set) (Driver, error)
+
+	// NewGuard may be nil. It replaces NewDriver for the contender that waits for a slot and holds it,
+	// in a backend whose waiters each need a connection.
+	NewGuard func(s option.Set) (Driver, error)
 
 	// Slots is how many trials can run at once in all processes; further ones wait. Racers is how many
 	// attempts race for one lock, at least two. Zero means 16 slots and 8 racers.
@@ -94,6 +97,9 @@ func (l *Locker) check(ctx context.Context, c Checkup) ([]fencelock.Finding, err
 	if report.NoTrial != "" {
 		return report.WithoutTrial(), nil
 	}
+	if slices.ContainsFunc(report.Findings, func(f fencelock.Finding) bool { return f.ID == checkup.WakeUp }) {
+		c.Polls = true
+	}
 	trial, err := l.judgeTrial(ctx, c)
 	return trial.And(report).Findings, err
 }
@@ -153,9 +159,12 @@ func (c Checkup) explain(ctx context.Context, err error) checkup.Answer {
 
 // interrupted reports whether err is a broken connection or a timeout.
 func (c Checkup) interrupted(err error) bool {
-	_, network := errors.AsType[*net.OpError](err)
-	known := []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, os.ErrDeadlineExceeded, context.DeadlineExceeded, errGrantExpired}
-	return network || slices.ContainsFunc(known, func(e error) bool { return errors.Is(err, e) }) || c.Interrupted != nil && c.Interrupted(err)
+	if lost, ok := errors.AsType[*fencelock.LostError](err); ok && lost.Reason == fencelock.SessionGone {
+		return true
+	}
+	_, network := errors.AsType[net.Error](err) // deadlines are among them
+	return network || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, errGrantExpired) ||
+		c.Interrupted != nil && c.Interrupted(err)
 }
 
 // runTrial also waits for the trial's clean-up, which goes on in the background if ctx ends.
@@ -171,5 +180,5 @@ func (l *Locker) runTrial(ctx context.Context, c Checkup) (checkup.Report, error
 	case <-cleanedUp:
 	case <-ctx.Done():
 	}
-	return report, err
+	return report, t.withCause(err)
 }

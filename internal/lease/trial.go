@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -39,6 +40,8 @@ type trial struct {
 	name       string
 	lastToken  fencelock.Token
 	roundTrip  time.Duration // of the fastest renewal
+
+	renewalErr atomic.Pointer[error] // the latest error of a renewal
 }
 
 // violation is the error of a trial in which the server has broken a promise of the locks.
@@ -56,18 +59,33 @@ func newTrial(c Checkup, checked *Locker) *trial {
 	if !s.Fixed(option.TTL) {
 		s.TTL = trialTTL
 	}
-	return &trial{Checkup: c, checked: checked, settings: s}
+	t := &trial{Checkup: c, checked: checked, settings: s}
+	fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+		if e.Kind == fencelock.EventRenew && e.Err != nil {
+			t.renewalErr.Store(&e.Err)
+		}
+	})(&t.settings)
+	return t
+}
+
+// withCause adds to an error of the trial whether a renewal was refused or got no answer. The loss
+// of a lock does not say that, and a server that has only stalled is no failure.
+func (t *trial) withCause(err error) error {
+	if cause := t.renewalErr.Load(); err != nil && cause != nil {
+		return fmt.Errorf("%w (a renewal has failed: %w)", err, *cause)
+	}
+	return err
 }
 
 // run returns the findings of a trial that has passed. The caller must call close.
 func (t *trial) run(ctx context.Context) (none checkup.Report, err error) {
-	guard, err := t.addContender(t.settings)
+	guard, err := t.addGuard()
 	if err != nil {
 		return none, err
 	}
 	field := make([]*Locker, t.Racers)
 	for i := range field {
-		if field[i], err = t.addContender(t.settings); err != nil {
+		if field[i], err = t.addContender(t.NewDriver, t.settings); err != nil {
 			return none, err
 		}
 	}
@@ -86,6 +104,7 @@ func (t *trial) run(ctx context.Context) (none checkup.Report, err error) {
 	if err != nil {
 		return none, err
 	}
+	t.postponeIdle() // until here, the slot has kept the session in use
 	if err = releaseInTrial(ctx, slot); err != nil {
 		return none, err
 	}
@@ -111,20 +130,41 @@ func (t *trial) report(ctx context.Context, racesWon int, woken bool) (checkup.R
 		ID: checkup.Trial, Level: fencelock.LevelOK,
 		Message: fmt.Sprintf("acquired, renewed and handed over; one winner in %d races; round trip %s", racesWon, roundTrip),
 	}}}
-	measured, err := checkup.Run(ctx, checkup.Known("latency", latency), checkup.Known("wake-up", wakeUp))
+	measured, err := checkup.Run(ctx, checkup.Known("latency", latency), checkup.Known(checkup.WakeUp, wakeUp))
 	return passed.And(measured), err
 }
 
-func (t *trial) addContender(s option.Set) (l *Locker, err error) {
+func (t *trial) addGuard() (*Locker, error) {
+	if t.NewGuard == nil {
+		return t.addContender(t.NewDriver, t.settings)
+	}
+	s := t.settings
+	s.TTL = trialTTL
+	return t.addContender(t.NewGuard, s)
+}
+
+func (t *trial) addContender(newDriver func(option.Set) (Driver, error), s option.Set) (l *Locker, err error) {
 	d := t.checked.driver
-	if t.NewDriver != nil {
-		if d, err = t.NewDriver(s); err != nil {
+	if newDriver != nil {
+		if d, err = newDriver(s); err != nil {
 			return nil, err
 		}
 	}
 	l = New(d, s)
+	if newDriver == nil {
+		l.idle.driver = nil // Idle may end a session while a job of the checked Locker releases its lock
+	}
 	t.contenders = append(t.contenders, l)
 	return l, nil
+}
+
+// postponeIdle lets the checked Locker count the trial as a use of the driver that it has lent.
+func (t *trial) postponeIdle() {
+	if t.NewDriver == nil {
+		t.checked.mu.Lock()
+		defer t.checked.mu.Unlock()
+		t.checked.startIdleTimerLocked()
+	}
 }
 
 // close frees whatever the contenders still have. What that leaves behind expires.
@@ -136,19 +176,28 @@ func (t *trial) close() {
 		closing.Go(func() { _ = l.Close(ctx) })
 	}
 	closing.Wait()
+	t.postponeIdle()
 }
 
-// takeSlot sets t.name to a name that no other trial uses while the returned lock is held. It takes
-// the first free slot, so that checks leave few records, however often they run.
-func (t *trial) takeSlot(ctx context.Context, l *Locker) (slot fencelock.Lock, err error) {
+// takeSlot sets t.name to a name that no other trial uses while the returned lock is held. Slot 0
+// comes first, so that checks leave few records, however often they run. The others come in random
+// order, because the first use of a name takes seconds on some stores.
+func (t *trial) takeSlot(ctx context.Context, l *Locker) (fencelock.Lock, error) {
 	nameOf := func(i int) string { return fmt.Sprintf("fencelock-check/%d", i) }
-	for i := range t.Slots {
-		if slot, err = tryInTrial(ctx, l, nameOf(i)); !errors.Is(err, fencelock.ErrHeld) {
+	slot, err := tryInTrial(ctx, l, nameOf(0))
+	awaited := rand.N(t.Slots)
+	for _, i := range rand.Perm(t.Slots - 1) {
+		if !errors.Is(err, fencelock.ErrHeld) {
+			break
+		}
+		slot, err = tryInTrial(ctx, l, nameOf(i+1))
+		if err != nil && !errors.Is(err, fencelock.ErrHeld) && !t.interrupted(err) {
+			awaited, err = 0, fencelock.ErrHeld // the account may have been granted only that name
 			break
 		}
 	}
 	if errors.Is(err, fencelock.ErrHeld) {
-		slot, err = l.Acquire(ctx, nameOf(rand.N(t.Slots)), fencelock.Wait(10*stepLimit))
+		slot, err = l.Acquire(ctx, nameOf(awaited), fencelock.Wait(10*stepLimit))
 	}
 	if err == nil {
 		t.name = slot.Name() + "/trial"
@@ -314,9 +363,13 @@ func tryInTrial(ctx context.Context, l *Locker, name string) (fencelock.Lock, er
 func releaseInTrial(ctx context.Context, k fencelock.Lock) error {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
+	began := time.Now()
 	err := k.Release(ctx)
 	if err != nil && ctx.Err() == nil {
 		err = k.Release(ctx)
+	}
+	if errors.Is(err, fencelock.ErrLost) && time.Since(began) > trialTTL/2 {
+		err = fmt.Errorf("%w (the release came too late: %w)", err, context.DeadlineExceeded)
 	}
 	return err
 }

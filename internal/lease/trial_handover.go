@@ -24,7 +24,7 @@ func (t *trial) handOver(ctx context.Context, holder, poller *Locker) (woken boo
 	if !t.Polls {
 		s := t.settings
 		s.BackoffMin, s.BackoffMax = time.Hour, time.Hour
-		sleeper, addErr := t.addContender(s)
+		sleeper, addErr := t.addContender(t.NewDriver, s)
 		if addErr != nil {
 			return false, addErr
 		}
