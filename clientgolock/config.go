@@ -25,7 +25,7 @@ type Config struct {
 	// TTL is the Locker's option [fencelock.TTL], 30 s by default. [New] refuses one below 1.6 times
 	// the margin. A Locker whose locks turn out to be valid for too short a time never leads, and
 	// the elector logs the numbers. ZooKeeper needs twice the TTL, because its holders give up after
-	// half of it.
+	// half of it. That is more than the usual maxSessionTimeout of 40 s, so raise that setting, too.
 	TTL time.Duration
 
 	// Identity is the Locker's option [fencelock.Holder], and has the same default. OnNewLeader

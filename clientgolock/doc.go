@@ -17,7 +17,10 @@
 // can expire, and the elector's LeaseDuration has no effect on who leads.
 //
 // The margin covers expiry only. After Break, a lost session or a pause of the whole process, the
-// old leader works beside the new one for up to the margin, and only a fence protects the data.
+// old leader works beside the new one, and only a fence protects the data. The overlap lasts until
+// the Locker notices the loss, and then for up to the margin. After Break, the Locker may notice it
+// only at its next renewal, so the overlap can be the margin plus a third of the TTL: 27 s by
+// default.
 //
 // # The end of a term
 //
@@ -28,8 +31,9 @@
 // In every other case, the lock stays taken until the margin after the elector's last successful
 // renewal is over. That includes the release that client-go sends after a failed renewal, because
 // it comes before the leader's context ends. Closing the Locker would free the lock at once, so call
-// [Lock.Wait] first, or just let the process exit. As with client-go's own locks, an elector that
-// hangs for the whole margin loses the lock although its work goes on; [Lock.Token] fails then.
+// [Lock.Wait] first and give both calls a deadline, or just let the process exit. As with
+// client-go's own locks, an elector that hangs for the whole margin loses the lock although its
+// work goes on; [Lock.Token] fails then.
 //
 // The elector's options Coordinated and, in newer versions of client-go, Recovery are not supported.
 package clientgolock

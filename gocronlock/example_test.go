@@ -2,6 +2,7 @@ package gocronlock_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -59,6 +60,17 @@ func ExampleElector() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
+	// To shut down, wait for the jobs, end the election, and close the Locker with a deadline.
 	fmt.Println(s.Shutdown())
-	// Output: <nil>
+	stop()
+	if err = <-stopped; err != nil && !errors.Is(err, context.Canceled) {
+		log.Print(err)
+	}
+	closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	fmt.Println(locker.Close(closing))
+	// Output:
+	// <nil>
+	// <nil>
 }

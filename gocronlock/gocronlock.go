@@ -11,7 +11,8 @@
 //
 //   - Without [fencelock.MinHold], a short job is over before the clock of the next replica reaches its time,
 //     so every replica runs it. For a schedule by the wall clock, such as gocron.CronJob("0 3 * * *")
-//     or gocron.DailyJob, choose a time that is longer than the clocks differ and well below the period.
+//     or gocron.DailyJob, choose a time that is longer than the clock skew between your machines,
+//     and well below the period.
 //   - An interval, such as gocron.DurationJob or "@every 1h", counts from the start of each replica, so
 //     their turns are spread over the whole period. There, MinHold must be just below the period: leave
 //     only the time by which a request for the lock can be late. A replica whose turn falls into that

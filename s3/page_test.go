@@ -22,7 +22,11 @@ func publish(ctx context.Context, client *awss3.Client, bucket string, report io
 	if err != nil {
 		return err
 	}
-	defer locker.Close(context.WithoutCancel(ctx))
+	defer func() {
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing) // a lock that is left expires after its TTL
+	}()
 	fence, err := s3.NewFence(client, bucket, "fencelock/")
 	if err != nil {
 		return err
