@@ -56,7 +56,7 @@ func TestRecordsDoNotGrowWithTheOrders(t *testing.T) {
 	for _, node := range nodes {
 		lasting := 0
 		for _, key := range node.Keys(ctx, "fencelock/*").Val() {
-			if node.TTL(ctx, key).Val() == -1 {
+			if ttl := node.TTL(ctx, key).Val(); ttl == -1 || ttl > time.Hour { // -1: no TTL
 				lasting++
 			}
 		}
