@@ -128,6 +128,7 @@ var exceptions = map[string]struct {
 	"go get github.com/fencelock/fencelock/otel": {runBy: "scripts/test-release"},
 	"make lint":      {runBy: ".ci/run"},
 	"make test":      {runBy: ".ci/run"},
+	"make test-all":  {runBy: ".ci/run, in two steps"},
 	"make test-race": {runBy: ".ci/run"},
 	"make test-long": {runBy: "nightly.yml"},
 	".ci/run":        {runBy: "CI"},
@@ -153,7 +154,9 @@ func TestPagesShowCommandsThatWork(t *testing.T) {
 				server.Do(append([]string{"CONFIG", "SET"}, strings.Fields(line)...)...)
 			}
 		case "yaml": // the tests of kube and clientgolock/operatortest apply it
-		case "console": // see TestTheCommandsOfThePages in cmd/fencelock
+		case "console": // see TestTheCommandsOfThePages in cmd/fencelock, and guide_test.go in examples/prices
+		case "mermaid": // a diagram
+		case "sql": // setUp in examples/prices/guide_test.go applies it
 		case "text":
 			outputs = append(outputs, b.code)
 		case "sh":

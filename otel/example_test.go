@@ -32,14 +32,14 @@ func ExampleNew() {
 	// Output: <nil>
 }
 
-// In a transaction that writes, the fence is made for each one: say what came of it.
+// The Observer does not see WithFence or the Set of a Redis fence. Pass their results to Checked.
 func ExampleObserver_Checked() {
 	observer, err := fencelockotel.New()
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	admit := func() error { return &fencelock.StaleError{Name: "order/7", Have: 33, Want: 34} } // pg.NewFence(tx) …
+	admit := func() error { return &fencelock.StaleError{Name: "order/7", Have: 33, Want: 34} } // pg.WithFence(…)
 	err = admit()
 	observer.Checked(context.Background(), "order/7", err)
 	fmt.Println(err)

@@ -24,8 +24,9 @@ func (c counted) Admit(ctx context.Context, name string, t fencelock.Token) erro
 	return err
 }
 
-// Checked counts a check that [Observer.Fence] does not see, for example one that your own SQL statement makes. err is the
-// result of the check.
+// Checked counts a check that [Observer.Fence] does not see: that of WithFence, of Set or Do of a
+// Redis fence, or of your own SQL statement. err is the result of that call. nil counts as admitted,
+// [fencelock.ErrStale] as refused, and every other error as error.
 func (o *Observer) Checked(ctx context.Context, name string, err error) {
 	result := "error"
 	switch {

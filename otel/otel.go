@@ -4,7 +4,9 @@
 //	observer, err := fencelockotel.New() // import fencelockotel "github.com/fencelock/fencelock/otel"
 //	...
 //	locker, err := redis.New(client, fencelock.Observe(observer.Observe))
-//	fence = observer.Fence(fence)
+//	...
+//	err = pg.WithFence(ctx, pool, name, token, write)
+//	observer.Checked(ctx, name, err) // counts the writes that the fence refuses
 //
 // docs/metrics.md shows how to use it with Prometheus, and which alerts are useful. These are the metrics. All have the
 // attributes given by [Attributes]:
