@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/pg"
 )
 
 func reportAndForget(ctx context.Context, locker fencelock.Locker, report func(context.Context) error) error {
@@ -39,19 +40,19 @@ func payNested(ctx context.Context, locker fencelock.Locker, pay func(context.Co
 	})
 }
 
-// order says what the customer is told.
+// order says what the customer is told. The last step of sell must be its only WithFence that writes.
 func order(ctx context.Context, locker fencelock.Locker, sell func(context.Context, fencelock.Token) error) string {
 	err := fencelock.WithLock(ctx, locker, "mugs", sell)
-	var lost *fencelock.LostError
+	lost, isLost := errors.AsType[*fencelock.LostError](err)
 	switch {
-	case err == nil:
+	case err == nil, isLost && lost.Finished: // sell has returned nil, so the sale is committed
 		return "sold"
-	case errors.As(err, &lost) && lost.Finished: // sell had returned nil, so the sale is committed
-		return "sold"
-	case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrStale): // nothing was sold
+	case errors.Is(err, pg.ErrCommitUnknown): // the mug may be sold, even if the lock was lost as well
+		return "we will tell you by mail"
+	case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrStale), isLost: // nothing was written
 		return "please try again"
 	}
-	return "we will tell you by mail" // after pg.ErrCommitUnknown, the mug may be sold
+	return "failed: " + err.Error()
 }
 
 // connect opens the database for a service whose locks are in the same database as its data.

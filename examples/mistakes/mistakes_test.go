@@ -147,6 +147,10 @@ func TestFinishedWorkIsNotRepeated(t *testing.T) {
 	require.Equal(t, "we will tell you by mail", order(t.Context(), locker, func(context.Context, fencelock.Token) error {
 		return pg.ErrCommitUnknown
 	}))
+	require.Equal(t, "we will tell you by mail", order(t.Context(), locker, func(context.Context, fencelock.Token) error {
+		server.Expire("mugs") // the error also matches ErrLost
+		return pg.ErrCommitUnknown
+	}))
 }
 
 // While the work uses all connections of its pool, its lock can only be renewed through another pool.
