@@ -15,6 +15,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/child"
+	"github.com/fencelock/fencelock/examples/internal/shutdown"
 )
 
 // shopConfig is what an instance of the shop is told, as JSON in the environment
@@ -75,7 +76,7 @@ func serveShop(c shopConfig) error {
 	if err != nil {
 		return err
 	}
-	defer locker.Close(context.Background())
+	defer func() { _ = shutdown.Close(locker) }()
 
 	s := &shop{
 		locker:  locker,

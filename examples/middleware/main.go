@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/examples/internal/shutdown"
 	"github.com/fencelock/fencelock/examples/middleware/fenced"
 	"github.com/fencelock/fencelock/mem"
 )
@@ -97,12 +98,12 @@ func story(ctx context.Context, tell func(event)) (err error) {
 	if err != nil {
 		return err
 	}
-	defer first.Close(ctx)
+	defer func() { _ = shutdown.Close(first) }()
 	second, err := mem.New(server)
 	if err != nil {
 		return err
 	}
-	defer second.Close(ctx)
+	defer func() { _ = shutdown.Close(second) }()
 
 	err = fencelock.WithLock(ctx, first, name, func(_ context.Context, token fencelock.Token) error {
 		tell(event{"A", "locked", token})

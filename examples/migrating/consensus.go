@@ -2,6 +2,7 @@ package migrating
 
 import (
 	"context"
+	"time"
 
 	gozk "github.com/go-zookeeper/zk"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -48,6 +49,10 @@ func zkNew(ctx context.Context, servers []string, report func(context.Context, f
 	if err != nil {
 		return err
 	}
-	defer locker.Close(context.WithoutCancel(ctx))
+	defer func() {
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 	return fencelock.WithLock(ctx, locker, "report", report)
 }

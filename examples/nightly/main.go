@@ -13,6 +13,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"syscall"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -25,7 +26,7 @@ func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: nightly redis://host:port")
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	n, err := open(os.Args[1])
 	if err != nil {

@@ -16,6 +16,8 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"gorm.io/driver/postgres"
@@ -37,8 +39,16 @@ type service struct {
 	locker *pgsql.Locker
 }
 
-func main() { log.Fatal(serve(context.Background())) }
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := serve(ctx); err != nil {
+		log.Fatal(err)
+	}
+}
 
+// serve works until ctx ends, which also cancels the requests. It waits for them, closes the Locker
+// with a deadline, and closes the pool last.
 func serve(ctx context.Context) (err error) {
 	var s service
 	if s.db, err = gorm.Open(postgres.Open(os.Getenv("DATABASE_URL"))); err != nil {
@@ -47,12 +57,18 @@ func serve(ctx context.Context) (err error) {
 	if s.pool, err = s.db.DB(); err != nil {
 		return err
 	}
+	defer s.pool.Close()
 	if err = pgsql.Migrate(ctx, s.pool); err != nil {
 		return err
 	}
 	if s.locker, err = pgsql.NewLease(s.pool, fencelock.TTL(time.Minute), fencelock.Wait(30*time.Second)); err != nil {
 		return err
 	}
+	defer func() {
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		err = errors.Join(err, s.locker.Close(closing))
+	}()
 	migrate := func(context.Context, fencelock.Token) error { return s.db.AutoMigrate(&Order{}) }
 	if err = fencelock.WithLock(ctx, s.locker, "migrate", migrate); err != nil {
 		return err
@@ -63,7 +79,17 @@ func serve(ctx context.Context) (err error) {
 	}
 	fmt.Println("listening on", listener.Addr())
 	http.HandleFunc("POST /orders/{id}/items", s.handle)
-	return http.Serve(listener, nil)
+	server := &http.Server{BaseContext: func(net.Listener) context.Context { return ctx }}
+	failed := make(chan error, 1)
+	go func() { failed <- server.Serve(listener) }()
+	select {
+	case err = <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	waiting, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	return server.Shutdown(waiting)
 }
 
 func (s service) handle(w http.ResponseWriter, r *http.Request) {

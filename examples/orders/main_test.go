@@ -99,3 +99,23 @@ func TestTwoProcessesLoseNoUpdateAndAStoppedOneIsRefused(t *testing.T) {
 	require.Regexp(t, `(?s)^409 .*is stale`, <-late)
 	require.Equal(t, []string{"1"}, db.Strings("SELECT total FROM orders WHERE id = '2'"))
 }
+
+func TestTermCancelsTheRequestsAndFreesTheirLocks(t *testing.T) {
+	db, asked := testserver.StartPostgres(t), make(chan struct{})
+	p := start(t, db, func(_ http.ResponseWriter, r *http.Request) {
+		close(asked)
+		<-r.Context().Done()
+	})
+	answer := make(chan string, 1)
+	go func() { answer <- p.addItem("1") }()
+	<-asked
+	const held = "SELECT name FROM fencelock_locks WHERE expires_at > clock_timestamp()"
+	require.Equal(t, []string{"fencelock/orders/1"}, db.Strings(held))
+
+	require.NoError(t, p.Signal(syscall.SIGTERM))
+	require.Regexp(t, `^500 `, <-answer)
+	state, err := p.Wait()
+	require.NoError(t, err)
+	require.True(t, state.Success(), state)
+	require.Empty(t, db.Strings(held))
+}

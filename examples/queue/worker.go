@@ -12,6 +12,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/child"
 	"github.com/fencelock/fencelock/examples/internal/schema"
+	"github.com/fencelock/fencelock/examples/internal/shutdown"
 	"github.com/fencelock/fencelock/pg"
 )
 
@@ -59,7 +60,7 @@ func runWorker(config []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, locker.Close(ctx)) }()
+	defer func() { err = errors.Join(err, shutdown.Close(locker)) }()
 	q := &queue{pool: pool, locker: locker, worker: c.Name, fenced: c.Fenced, work: c.Work}
 	refused, err := q.drain(ctx)
 	fmt.Println(refusedLine, refused)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/examples/internal/shutdown"
 	"github.com/fencelock/fencelock/mem"
 )
 
@@ -59,12 +60,12 @@ func story(ctx context.Context, b bucket, tell func(event)) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lockerA.Close(ctx) }()
+	defer func() { _ = shutdown.Close(lockerA) }()
 	lockerB, err := mem.New(locks)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lockerB.Close(ctx) }()
+	defer func() { _ = shutdown.Close(lockerB) }()
 
 	err = workerA(ctx, lockerA, b, tell, func() error {
 		lockerA.Link().Freeze() // A's renewals stop, so its lock expires
