@@ -40,9 +40,11 @@ func pages(t *testing.T) map[string]string {
 // block is a piece of code on a page.
 type block struct{ page, language, code string }
 
+var codeBlock = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$")
+
 func blocks(t *testing.T) (all []block) {
 	for page, text := range pages(t) {
-		for _, m := range regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$").FindAllStringSubmatch(text, -1) {
+		for _, m := range codeBlock.FindAllStringSubmatch(text, -1) {
 			all = append(all, block{page, m[1], m[2]})
 		}
 	}
@@ -207,7 +209,8 @@ var link = regexp.MustCompile(`\]\(([^)#\s]*)(#[^)]*)?\)|(?:src|srcset)="([^"]+)
 func TestPagesHaveNoDeadLinks(t *testing.T) {
 	all := pages(t)
 	for file, page := range all {
-		for _, m := range link.FindAllStringSubmatch(page, -1) {
+		prose := codeBlock.ReplaceAllString(page, "") // a call of a generic function looks like a link
+		for _, m := range link.FindAllStringSubmatch(prose, -1) {
 			target := m[1] + m[3]
 			if strings.Contains(target, "://") {
 				continue
