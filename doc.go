@@ -65,8 +65,17 @@
 //
 // A Locker that is not used costs nothing. When it neither holds a lock nor waits for one, it gives
 // up its subscription, lease, session and connections for locks within one TTL. The next Acquire
-// opens them again. So nothing leaks if you forget Close. But if a release may still be running in
-// the background, call Close before the process exits.
+// opens them again. So nothing leaks if you forget Close.
+//
+// # Before the process exits
+//
+// Cancel the work, wait for it, and call Close with a deadline. Then close your client. Without a
+// deadline, Close can wait for a TTL or longer if the server is gone.
+//
+// Close finishes the releases and clean-ups that run in the background. A process that exits before
+// them can leave a lock, or a place in the server's queue, that blocks the others for up to a TTL.
+// A cancelled Acquire waits 40 ms for its own clean-up, which is enough for a server nearby. A server
+// that is further away or busy needs Close.
 //
 // # Backends
 //

@@ -1,6 +1,7 @@
 package semaphore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -85,7 +86,7 @@ func (w *waiter) queueAndSearch(ctx context.Context) (fencelock.Lock, error) {
 		search, err = w.acquireSearchLock(ctx)
 	}
 	if search != nil {
-		defer releaseUnused(ctx, search)
+		defer releaseAtEnd(ctx, search)()
 	}
 	if lock != nil || err != nil {
 		return lock, err
@@ -155,20 +156,20 @@ func rotate(slots []int) []int {
 // race calls queue and poll at the same time. The first one to return cancels the other, but both may
 // get a lock. If neither does, the error is that of the first.
 func race(ctx context.Context, queue, poll func(context.Context) (fencelock.Lock, error)) (queued, polled fencelock.Lock, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	queueErr := make(chan error, 1)
 	go func() {
-		defer cancel()
 		lock, failure := queue(ctx)
 		if failure == nil {
 			queued = lock
 		}
+		cancel(cmp.Or(failure, option.ErrGotAnother))
 		queueErr <- failure
 	}()
 	lock, pollErr := poll(ctx)
 	pollWasFirst := ctx.Err() == nil
-	cancel()
+	cancel(cmp.Or(pollErr, option.ErrGotAnother))
 	switch err = <-queueErr; {
 	case pollErr == nil:
 		return queued, lock, nil
@@ -182,4 +183,21 @@ func race(ctx context.Context, queue, poll func(context.Context) (fencelock.Lock
 // fails, the lock expires.
 func releaseUnused(ctx context.Context, lock fencelock.Lock) {
 	go lock.Release(option.CancelMinHold(context.WithoutCancel(ctx))) //nolint:errcheck // see above
+}
+
+// releaseAtEnd gives up a lock when ctx ends or end is called. If ctx has ended, the process may
+// exit next. So end then waits for Release, which returns within 100 ms of that moment.
+func releaseAtEnd(ctx context.Context, lock fencelock.Lock) (end func()) {
+	released := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		defer close(released)
+		_ = lock.Release(option.CancelMinHold(ctx)) // if this fails, the lock expires
+	})
+	return func() {
+		if stop() {
+			releaseUnused(ctx, lock)
+		} else {
+			<-released
+		}
+	}
 }

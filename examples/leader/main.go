@@ -46,6 +46,13 @@ func run(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
+	defer func() { // leaves the server's queue before the process exits
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		if failure := locker.Close(closing); failure != nil {
+			log.Print(failure)
+		}
+	}()
 	fence, err := redis.NewFence(client)
 	if err != nil {
 		return err

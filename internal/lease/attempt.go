@@ -77,7 +77,7 @@ func (l *Locker) attempt(ctx context.Context, e *entry, w *waiter, queue bool) o
 	// The attempt did not get the lock. If its context has ended, not even a definite error proves that it left nothing:
 	// the driver may have sent the request before, and given up before it could send it again.
 	if a.gotGrant || !IsDefinite(a.err) || ctx.Err() != nil {
-		l.undoLocked(a.request)
+		l.undoLocked(e, a.request)
 	}
 	result := failed
 	if ctx.Err() == nil { // otherwise acquireInline answers its own caller, and others get a new attempt

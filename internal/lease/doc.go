@@ -77,7 +77,8 @@
 //  1. An entry has a lease if and only if its state is leased. It has a function that cancels its attempt if and only
 //     if its state is acquiring.
 //  2. An acquiring entry has at least one waiter. When the last one leaves, the attempt is cancelled and the entry is
-//     forgotten at once. The next Acquire starts over and does not wait for the clean-up of the old attempt.
+//     forgotten at once. That waiter waits briefly for the clean-up, because its process may exit next. The next
+//     Acquire starts over and does not wait for it.
 //  3. If an entry has a lease, the lock of that lease is in the state held. A waiter in an entry has neither a lock nor
 //     an error yet.
 //  4. The renewal timer fires no later than the earliest deadline.

@@ -41,6 +41,10 @@ type entry struct {
 	expiredGrants int       // how many grants have expired or been lost before they arrived, since the last good one
 	delay         error     // the Cause if the last answer was a Delay
 
+	// For cleanup.go.
+	tasks     int           // goroutines that make or undo attempts
+	cleanedUp chan struct{} // closed when there are none; nil if nobody waits for that
+
 	// For stepback.go.
 	justReleased bool      // this process has released the lock, and has made no attempt since
 	streakStart  time.Time // since when this process has had the lock without being refused or stepping back
@@ -151,7 +155,7 @@ func (l *Locker) continueOrForgetLocked(e *entry, refused bool) {
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(w.ctx))
 	e.state, e.cancelAttempt = acquiring, cancel
-	l.tasks.Go(func() {
+	l.goForLocked(e, func() {
 		defer cancel()
 		l.acquireLoop(ctx, e, refused)
 	})

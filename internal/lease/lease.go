@@ -108,7 +108,7 @@ func (l *Locker) loseLocked(s *lease, why fencelock.LostError) {
 	l.reportLocked(k, fencelock.Event{Kind: fencelock.EventLose, Start: s.start, Err: k.err})
 	switch why.Reason {
 	case fencelock.Expired, fencelock.Closed, fencelock.SessionGone:
-		l.undoLocked(s.request) // the server may still have the lease
+		l.undoLocked(s.entry, s.request) // the server may still have the lease
 	}
 	l.continueOrForgetLocked(e, false)
 }

@@ -211,6 +211,9 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 		decided := l.acquireInline(attempt, e, w)
 		l.tasks.Done()
 		if decided {
+			if w.err != nil && ctx.Err() != nil {
+				l.awaitCleanUp(ctx, e)
+			}
 			return w.err
 		}
 	}
@@ -219,12 +222,14 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	if w.listed { // there is no result, so ctx has ended
 		err := waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()), e.delay)
 		l.leaveLocked(e, w)
+		l.mu.Unlock()
+		l.awaitCleanUp(ctx, e)
 		return err
 	}
+	defer l.mu.Unlock()
 	// There is a result. It counts even if ctx has ended at the same moment.
 	if w.err != nil {
 		return w.err

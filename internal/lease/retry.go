@@ -8,8 +8,8 @@ import (
 )
 
 // undoLocked removes in the background what an attempt may have left on the server.
-func (l *Locker) undoLocked(r Request) {
-	l.tasks.Go(func() {
+func (l *Locker) undoLocked(e *entry, r Request) {
+	l.goForLocked(e, func() {
 		_ = l.retry(r.TTL, func(ctx context.Context) error { return l.driver.Undo(ctx, r) })
 	})
 }
