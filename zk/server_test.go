@@ -198,12 +198,12 @@ func tokensRiseWhenTheParentIsRemoved(t *testing.T, z *testserver.ZooKeeper) {
 	l, c := open(t, one(z)), client(t, z.Addr())
 	var last fencelock.Token
 	for range 3 {
+		eventually(t, func() bool { ok, _, err := c.Exists("/fencelock"); return err == nil && !ok }, "the server has removed all")
 		lock := acquire(t, l, "n")
 		require.Greater(t, lock.Token(), last)
 		last = lock.Token()
 		require.Contains(t, queue(t, c, "n")[0], "-lock-0000000000", "the sequence began anew")
 		testlock.Cycle(t, l, "m") // its container is created together with its node
 		release(t, lock)
-		eventually(t, func() bool { ok, _, err := c.Exists("/fencelock"); return err == nil && !ok }, "the server has removed all")
 	}
 }
