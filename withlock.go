@@ -77,7 +77,7 @@ func withLock(ctx context.Context, l Locker, name string,
 		stop()
 		cancel(nil) // goroutines that fn has started must stop before others can get the lock
 		// The caller's ctx may have ended, but the lock must be released.
-		release, done := option.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+		release, done := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		if unused != nil && unused() {
 			release = option.CancelMinHold(release)
 		}

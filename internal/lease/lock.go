@@ -186,7 +186,7 @@ func (l *Locker) release(ctx context.Context, k *lock) error {
 	if ctx.Err() != nil {
 		call, timeout = context.WithoutCancel(ctx), sendTimeout
 	}
-	call, cancel := option.WithTimeout(call, timeout)
+	call, cancel := context.WithTimeout(call, timeout)
 	sent := time.Now()
 	err := l.sendRelease(call, k)
 	cancel()
