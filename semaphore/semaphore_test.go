@@ -115,7 +115,7 @@ func TestWaitEndsIfTheServerHangs(t *testing.T) {
 			_, err := acquire()
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.NotErrorIs(t, err, fencelock.ErrHeld, "nobody is known to have a slot")
-			require.Equal(t, time.Second, time.Since(start))
+			require.Equal(t, time.Second+40*time.Millisecond, time.Since(start), "it waits briefly for its clean-up")
 		}
 	})
 }

@@ -43,7 +43,7 @@ type waiter struct {
 	name  string
 	order []int              // of the slots, random
 	opts  []fencelock.Option // the caller's
-	once  []fencelock.Option // the same, but Acquire makes a single attempt
+	once  []fencelock.Option // the same, but Acquire does not wait for a slot that is taken
 
 	// What the first attempt has learnt about the options of the call and of the Locker.
 	limited  bool // by the option Wait
@@ -51,7 +51,8 @@ type waiter struct {
 	fixedTTL bool
 }
 
-// try makes one attempt for each of the slots until it gets one.
+// try asks for each of the slots until it gets one. The Locker repeats an attempt that was neither
+// granted nor refused.
 func (w *waiter) try(ctx context.Context, slots []int) (fencelock.Lock, error) {
 	return w.tryEach(ctx, w.name, slots, w.locker.Acquire, w.once)
 }

@@ -41,7 +41,7 @@ func (l *Locker) acquireLoop(ctx context.Context, e *entry, wasRefused bool) {
 		if w == nil {
 			return
 		}
-		result := l.attempt(ctx, e, w, l.queuer != nil)
+		result := l.attempt(ctx, e, w, l.queuer != nil && !w.try)
 		if result == granted {
 			return
 		}

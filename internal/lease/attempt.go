@@ -191,16 +191,16 @@ func (e *entry) answerWaitersLocked(w *waiter, a answer, now time.Time) outcome 
 		if e.expiredGrants == maxExpiredGrants {
 			e.expiredGrants = 0
 			e.failLocked(err, func(other *waiter) bool { return other.settings.TTL <= a.request.TTL })
-		} else if w.try {
+		} else if w.oneShot {
 			e.finishLocked(w, nil, err)
 		}
 	case a.err == nil: // the grant was undone: its waiter has left, and its TTL or token does not suit the next one
 	case errors.Is(a.err, fencelock.ErrHeld):
-		if w.try {
+		if w.try && w.listed {
 			e.finishLocked(w, nil, &fencelock.HeldError{Name: e.name, Holder: e.heldBy, For: a.refusal().For})
 		}
 		return refused
-	case hasMark(a.err, temporary) && !w.try:
+	case hasMark(a.err, temporary) && !w.oneShot:
 		return refused // nobody is known to have the lock, but the next attempt has to wait all the same
 	default:
 		e.heldElsewhere = false

@@ -57,7 +57,8 @@ type waiter struct {
 	settings *option.Set     // never changed, because calls without options share it
 	start    time.Time       // when the call began
 	deadline time.Time       // when the wait ends, or zero if it has no limit
-	try      bool            // the call makes one attempt and does not wait
+	try      bool            // the call does not wait for a lock that is taken
+	oneShot  bool            // it also returns after an attempt that was neither granted nor refused
 	wasHeld  bool            // somebody is known to have had the lock, in an entry that may have been forgotten
 
 	abandoned bool // the ctx of the call has ended the wait

@@ -150,7 +150,7 @@ func (l *Locker) waitForLock(name string, w *waiter) error {
 		ctx, cancel = context.WithTimeoutCause(ctx, w.settings.Wait, errWaitOver)
 		defer cancel()
 	}
-	w.try = w.try || w.settings.Once
+	w.oneShot, w.try = w.try, w.try || w.settings.Once
 	w.deadline, _ = ctx.Deadline()
 	if l.scoper != nil {
 		if err := l.findScope(ctx, name, w); err != nil {
