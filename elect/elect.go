@@ -76,10 +76,13 @@ func New(l fencelock.Locker, name string, opts ...fencelock.Option) *Election {
 // treats this as a loss and asks for a greater token.
 //
 // If the very first attempt fails, for example because of a wrong password, Run returns that error.
-// An attempt that gets no answer, or that Kubernetes or S3 throttles, does not count as the first.
-// After that it keeps trying, whatever the server answers. It only gives up if the Locker has been
-// closed ([fencelock.ErrClosed]), or if the backend cannot issue a token that is great enough for
-// the fence ([fencelock.ErrRegressed]).
+// That usually includes a server that does not answer, because the backend's client times out first.
+// An attempt that Kubernetes or S3 throttles does not count as the first. Nor does one that the
+// Locker itself ends for lack of an answer; see [fencelock.Locker].
+//
+// After the first attempt, Run keeps trying, whatever the server answers. It only gives up if the
+// Locker has been closed ([fencelock.ErrClosed]), or if the backend cannot issue a token that is
+// great enough for the fence ([fencelock.ErrRegressed]).
 func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, token fencelock.Token) error) error {
 	if err := e.check(lead); err != nil {
 		return err
