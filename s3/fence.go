@@ -94,7 +94,7 @@ func (f *Fence) get(ctx context.Context, name string) (io.ReadCloser, error) {
 		if err == nil {
 			return out.Body, nil
 		}
-		if errorCode(err) != "NoSuchKey" {
+		if !isMissing(err) {
 			return nil, f.folder.explain(path, err)
 		}
 		missing = h.Upload // it may have been replaced and pruned since we read the head

@@ -59,7 +59,7 @@ func (f *folder) key(path string) *string { return aws.String(f.dir + path) }
 func (f *folder) get(ctx context.Context, path string) (cas.Snapshot, error) {
 	out, err := f.client.GetObject(ctx, &awss3.GetObjectInput{Bucket: &f.bucket, Key: f.key(path)})
 	switch {
-	case errorCode(err) == "NoSuchKey":
+	case isMissing(err):
 		return cas.Snapshot{}, nil
 	case errorCode(err) == "AccessDenied":
 		return cas.Snapshot{}, fmt.Errorf("%w (it needs s3:GetObject, and s3:ListBucket to see that a key is missing)", f.explain(path, err))
@@ -123,18 +123,30 @@ func (f *folder) putIf(ctx context.Context, path string, data []byte, etag strin
 // isRefusal reports whether the condition of a write was false. For If-Match on a deleted object,
 // Amazon answers NoSuchKey.
 func isRefusal(err error) bool {
-	return statusCode(err) == http.StatusPreconditionFailed || errorCode(err) == "NoSuchKey"
+	return isReply(err) && statusCode(err) == http.StatusPreconditionFailed || isMissing(err)
+}
+
+// isMissing reports whether the server has said that the object does not exist.
+func isMissing(err error) bool { return isReply(err) && errorCode(err) == "NoSuchKey" }
+
+// isReply reports whether err is the server's reply to our request. A credentials provider or a
+// transport may have failed with the reply to a request of its own.
+func isReply(err error) bool {
+	ours, ok := errors.AsType[*smithy.OperationError](err)
+	return ok && statusCode(err) != 0 && !errors.As(ours.Err, new(*smithy.OperationError))
 }
 
 // isRace reports whether a write has met another one. Each server has a code of its own for that,
 // and the SDK retries none.
-func isRace(err error) bool { return statusCode(err) == http.StatusConflict }
+func isRace(err error) bool { return isReply(err) && statusCode(err) == http.StatusConflict }
 
 // explain adds the object to an error of the SDK, and what the error means to package cas.
 func (f *folder) explain(path string, err error) error {
 	switch code := errorCode(err); {
 	case err == nil:
 		return nil
+	case errors.Is(err, fs.ErrNotExist): // a file with credentials, for example; from Fence.Get, it would mean "no value"
+		err = errors.New(err.Error())
 	case code == "SlowDown", statusCode(err) == http.StatusTooManyRequests:
 		err = fmt.Errorf("%w: %w", &cas.ThrottledError{RetryAfter: retryAfter(err)}, err)
 	case code == "AccessDenied", code == "NoSuchBucket", code == "NotImplemented":
