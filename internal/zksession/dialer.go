@@ -11,6 +11,8 @@ import (
 	"os"
 	"time"
 
+	gozk "github.com/go-zookeeper/zk"
+
 	"github.com/fencelock/fencelock/internal/backoff"
 )
 
@@ -133,6 +135,12 @@ func (d *dialer) nextServer() error {
 // giveUp returns an error if it is of no use to try all servers once more.
 func (d *dialer) giveUp() error {
 	waited := time.Since(d.search.since)
+	// A Dialer may look its servers up in another ZooKeeper. Its errors are no answers of ours.
+	for _, answer := range []error{gozk.ErrNoNode, gozk.ErrNodeExists, gozk.ErrBadVersion, gozk.ErrNoAuth} {
+		if errors.Is(d.search.err, answer) {
+			d.search.err = errors.New(d.search.err.Error())
+		}
+	}
 	// A slow server may only answer in a later round, with more patience.
 	mayBeSlow := errors.Is(d.search.err, os.ErrDeadlineExceeded) && d.search.patience < d.session.Timeout()/8
 	switch timeout := d.session.Timeout(); {
