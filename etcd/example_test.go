@@ -53,7 +53,11 @@ func ExampleNew() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(ctx) // what it cannot clean up expires
+	}()
 
 	err = fencelock.WithLock(context.Background(), locker, "invoices/2026-11",
 		func(ctx context.Context, token fencelock.Token) error {
@@ -77,7 +81,11 @@ func ExampleFence() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(ctx) // what it cannot clean up expires
+	}()
 	fence, err := etcd.NewFence(client)
 	if err != nil {
 		log.Fatal(err)

@@ -45,7 +45,11 @@ func ExampleNew() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(ctx) // what it cannot clean up expires
+	}()
 
 	err = fencelock.WithLock(context.Background(), locker, "invoices/2026-11",
 		func(ctx context.Context, token fencelock.Token) error {
@@ -68,7 +72,11 @@ func ExampleNew_secure() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(ctx) // what it cannot clean up expires
+	}()
 }
 
 // The data is in ZooKeeper, too: the new holder claims, reads, and its write counts
@@ -78,7 +86,11 @@ func ExampleFence() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(ctx) // what it cannot clean up expires
+	}()
 	conn, _, err := gozk.Connect(servers, 10*time.Second)
 	if err != nil {
 		log.Fatal(err)
