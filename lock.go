@@ -28,7 +28,8 @@ type Locker interface {
 	// by [Wait] is over. Neither of them limits how long the lock can be held: it is renewed in the
 	// background until it is released or lost. Waiters of one process are served in the order in
 	// which they came. If the server does not answer an attempt within the TTL, but at least 10 s,
-	// Acquire makes another one, and TryAcquire returns an error.
+	// Acquire makes another one, and TryAcquire returns an error. That time includes a wait inside
+	// your client, such as for a connection of its pool.
 	//
 	// The error matches [ErrHeld] if somebody else held the lock during the wait. If ctx ended the
 	// wait, the error also matches ctx.Err(). Other errors are [ErrClosed], [ErrRegressed], and

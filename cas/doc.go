@@ -16,6 +16,9 @@
 //     above about 3,900 grants a second on one name.
 //   - One small record stays for each name, and Release rewrites it instead of deleting it.
 //   - There is no queue and no fairness. Waiters poll, by default with Backoff(100ms, 2s).
+//   - An attempt ends if it takes longer than the TTL, but at least 10 s. If the client of the store
+//     queues requests, as a rate limiter does, that wait counts. So in a burst, TryAcquire can fail
+//     although the store answers. Acquire tries again.
 //   - Shared is refused. Status does not know Since and Waiters, and its For is an upper bound.
 //     List is not supported.
 //

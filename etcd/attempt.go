@@ -249,11 +249,11 @@ func (d *driver) remove(ctx context.Context, a *attempt) (found bool, err error)
 // deleteKey deletes the key of the attempt, and reports whether it was there. If the server may still receive a request to
 // create the key, deleteKey also leaves a mark that makes the server refuse that request. The mark is deleted together with
 // the lease.
-func (d *driver) deleteKey(ctx context.Context, turns lane, a *attempt) (found bool, err error) {
+func (d *driver) deleteKey(ctx context.Context, turns *lane, a *attempt) (found bool, err error) {
 	if err = turns.enter(ctx); err != nil {
 		return false, err
 	}
-	defer turns.leave()
+	defer turns.leave(ctx)
 	d.mu.Lock()
 	a.hasKey = false
 	d.mu.Unlock()

@@ -20,7 +20,7 @@ type driver struct {
 	leases pb.LeaseClient // uses the connection of client, and with it the credentials and retries
 
 	// Releases and renewals have their own, because the engine gives them only a part of the TTL.
-	calls, releases, renewals lane
+	calls, releases, renewals *lane
 	latency                   latency
 
 	mu       sync.Mutex
@@ -32,7 +32,7 @@ type driver struct {
 func newDriver(client *clientv3.Client) *driver {
 	return &driver{
 		client: client, leases: pb.NewLeaseClient(client.ActiveConnection()),
-		calls: make(lane, maxCalls), releases: make(lane, maxReleases), renewals: make(lane, maxRenewals),
+		calls: newLane(maxCalls), releases: newLane(maxReleases), renewals: newLane(maxRenewals),
 		attempts: make(map[string]*attempt),
 	}
 }
@@ -51,7 +51,7 @@ func (d *driver) holderIfNoLease(ctx context.Context, r lease.Request) *mvccpb.K
 	if d.hasLease() || d.calls.enter(ctx) != nil {
 		return nil
 	}
-	defer d.calls.leave()
+	defer d.calls.leave(ctx)
 	if d.hasLease() { // a call before this one has got it
 		return nil
 	}
@@ -164,7 +164,7 @@ func (d *driver) checkKeys(ctx context.Context, gs []lease.Grant, errs []error) 
 	err := d.renewals.enter(ctx)
 	if err == nil {
 		resp, _, err = d.send(ctx, nil, gets, nil)
-		d.renewals.leave()
+		d.renewals.leave(ctx)
 	}
 	for i, g := range gs {
 		a := g.State.(*attempt)

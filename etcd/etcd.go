@@ -66,7 +66,8 @@
 // # Load
 //
 // A Locker has at most 64 releases and 64 other calls in flight, and further ones wait for their
-// turn. Renewals and heartbeats do not wait behind them. A request without a reply is sent again
+// turn. While the server answers, that wait does not count towards the time limit of an attempt.
+// Renewals and heartbeats do not wait behind these calls. A request without a reply is sent again
 // after a second, or after twice the recent latency if that is longer, and then after twice the
 // time, up to a minute. Locks are acquired, renewed and released if replies take up to a tenth of
 // the TTL.

@@ -48,7 +48,7 @@ func (d *driver) Status(ctx context.Context, key string) (s fencelock.Status, er
 	if err = d.calls.enter(ctx); err != nil {
 		return s, err
 	}
-	defer d.calls.leave()
+	defer d.calls.leave(ctx)
 	q, err := d.inspect(ctx, key)
 	if err != nil || len(q.keys) == 0 {
 		return s, err
@@ -92,7 +92,7 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 	if err := d.calls.enter(ctx); err != nil {
 		return err
 	}
-	defer d.calls.leave()
+	defer d.calls.leave(ctx)
 	q, err := d.inspect(ctx, key)
 	if err != nil || len(q.keys) == 0 {
 		return err

@@ -53,7 +53,7 @@ func (d *driver) grantKeeping(ctx context.Context, id int64, left time.Duration)
 	if err := d.releases.enter(ctx); err != nil {
 		return err
 	}
-	defer d.releases.leave()
+	defer d.releases.leave(ctx)
 	_, _, err := d.grantLease(ctx, id, wholeSeconds(left))
 	return err
 }

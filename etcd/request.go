@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/lease"
 )
 
 // The server works off its requests in order, and a heartbeat waits for all writes before it. So a
@@ -22,24 +23,40 @@ const (
 const maxOps = 100
 
 // lane bounds the requests in flight. Callers get their turn in the order in which they came.
-type lane chan struct{}
+type lane struct {
+	turns    chan struct{}
+	answered atomic.Pointer[time.Time]
+}
+
+func newLane(turns int) *lane {
+	l := &lane{turns: make(chan struct{}, turns)}
+	l.answered.Store(new(time.Time))
+	return l
+}
 
 // enter waits for a turn. If it returns nil, the caller must call leave.
-func (l lane) enter(ctx context.Context) error {
+func (l *lane) enter(ctx context.Context) error {
 	select {
-	case l <- struct{}{}: // even if ctx has ended, because a release is still worth sending
+	case l.turns <- struct{}{}: // even if ctx has ended, because a release is still worth sending
 		return nil
 	default:
 	}
+	defer lease.AwaitTurn(ctx, func() time.Time { return *l.answered.Load() })()
 	select {
-	case l <- struct{}{}:
+	case l.turns <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (l lane) leave() { <-l }
+// leave ends a turn. Unless its caller has given up, the server has answered.
+func (l *lane) leave(ctx context.Context) {
+	if ctx.Err() == nil {
+		l.answered.Store(new(time.Now()))
+	}
+	<-l.turns
+}
 
 const (
 	minTimeout = time.Second
@@ -71,11 +88,11 @@ func (d *driver) transact(ctx context.Context, ifs []clientv3.Cmp, thens, elses 
 	return d.transactIn(ctx, d.calls, ifs, thens, elses)
 }
 
-func (d *driver) transactIn(ctx context.Context, turns lane, ifs []clientv3.Cmp, thens, elses []clientv3.Op) (resp *clientv3.TxnResponse, repeated bool, err error) {
+func (d *driver) transactIn(ctx context.Context, turns *lane, ifs []clientv3.Cmp, thens, elses []clientv3.Op) (resp *clientv3.TxnResponse, repeated bool, err error) {
 	if err = turns.enter(ctx); err != nil {
 		return nil, false, err
 	}
-	defer turns.leave()
+	defer turns.leave(ctx)
 	return d.send(ctx, ifs, thens, elses)
 }
 

@@ -61,6 +61,7 @@ func enterLimit(ctx context.Context, pool *sql.DB, c *conn) (*connLimit, error) 
 	l.waiting.Add(1)
 	connLimits.Unlock()
 
+	defer lease.AwaitTurn(ctx, time.Now)() // we wait for other locks and not for the server; withPool limits that
 	for {
 		l.closeIdleSession()
 		select {

@@ -55,8 +55,9 @@ type Grant struct {
 //
 // The methods are called concurrently. They return at once when ctx ends, even if the network hangs.
 type Driver interface {
-	// Try acquires the lock if it is free. Its ctx ends after the TTL at the latest, but not before
-	// 10 s; the engine then undoes the attempt and makes another one. Its errors mean:
+	// Try acquires the lock if it is free. Its ctx ends after AnswerLimit; the engine then undoes the
+	// attempt and makes another one. If Try waits behind other requests, it calls AwaitTurn. Its
+	// errors mean:
 	//
 	//   - ErrHeld: somebody else has the lock. The attempt has left nothing on the server. A *HeldError may say for how
 	//     long the lock is held; the engine adds the name.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	gozk "github.com/go-zookeeper/zk"
+
+	"github.com/fencelock/fencelock/internal/lease"
 )
 
 // ErrInterrupted means that the connection broke before the reply arrived. The request may have had its effect.
@@ -71,17 +73,30 @@ func (s *Session) Begin(ctx context.Context) (client *gozk.Conn, end func(error)
 	}
 	select {
 	case s.slots <- struct{}{}:
-	case <-s.life.Done():
-		return nil, nil, s.Err()
-	case <-ctx.Done():
-		return nil, nil, ctx.Err()
+	default:
+		defer s.AwaitTurn(ctx)()
+		select {
+		case s.slots <- struct{}{}:
+		case <-s.life.Done():
+			return nil, nil, s.Err()
+		case <-ctx.Done():
+			return nil, nil, ctx.Err()
+		}
 	}
 	unanswered := s.disconnectAfter(s.Timeout())
 	return s.client, func(err error) error {
 		unanswered.Stop()
+		if !isConnectionError(err) {
+			s.answered.Store(new(time.Now()))
+		}
 		<-s.slots
 		return s.explain(err)
 	}, nil
+}
+
+// AwaitTurn is lease.AwaitTurn for a wait behind the calls of the session.
+func (s *Session) AwaitTurn(ctx context.Context) (done func()) {
+	return lease.AwaitTurn(ctx, func() time.Time { return *s.answered.Load() })
 }
 
 // disconnectAfter interrupts all calls unless the timer is stopped in time. The library has no

@@ -19,6 +19,7 @@ import (
 	"hash/maphash"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	gozk "github.com/go-zookeeper/zk"
@@ -66,6 +67,8 @@ type Session struct {
 	done  chan struct{} // closed when nothing of the session is left in this process
 	slots chan struct{} // has one element for each call that is under way
 
+	answered atomic.Pointer[time.Time] // when the server last answered a call
+
 	mu          sync.Mutex
 	timeout     time.Duration // as granted
 	conn        net.Conn      // the latest connection
@@ -85,6 +88,7 @@ func Open(config Config) *Session {
 		timeout: config.Timeout,
 		watches: make(map[string]chan struct{}),
 	}
+	s.answered.Store(new(time.Time))
 	s.life, s.end = context.WithCancelCause(context.Background())
 	s.dialer = &dialer{session: s, order: maphash.MakeSeed(), opened: make(chan struct{}), stopped: make(chan struct{})}
 	s.client, s.events, _ = gozk.Connect([]string{"the dialer knows them"}, config.Timeout, // it fails only if dialer.Init does
