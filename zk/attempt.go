@@ -45,7 +45,7 @@ type attempt struct {
 	inCrowd   bool   // there were many, see crowd.go
 
 	// What findPredecessor has last seen.
-	first          string // the node of the holder; readHolder also changes it
+	first          string // the node of the holder; protected by driver.mu, because any readHolder may change it
 	hasSharedToken bool   // there is a shared token, see share.go
 
 	deleteSent atomic.Bool // a call has tried to delete the node
@@ -149,7 +149,10 @@ func (d *driver) findPredecessor(ctx context.Context, a *attempt) (predecessor s
 	if !slices.Contains(seen.nodes, a.node) {
 		return "", &fencelock.LostError{Reason: fencelock.Deleted}
 	}
-	a.first, a.hasSharedToken = seen.first, slices.Contains(seen.nodes, sharedToken)
+	d.mu.Lock()
+	a.first = seen.first
+	d.mu.Unlock()
+	a.hasSharedToken = slices.Contains(seen.nodes, sharedToken)
 	nodes := a.blockingNodes(seen)
 	predecessor = predecessorOf(a.node, nodes)
 	var latest int64
@@ -176,21 +179,19 @@ func (a *attempt) blockingNodes(seen listing) []string {
 
 // readHolder returns the text of the option Holder of the process that has the lock, or "" if nobody else has it, or if the
 // server does not answer soon.
-func (a *attempt) readHolder(ctx context.Context) string {
+func (d *driver) readHolder(ctx context.Context, a *attempt) string {
 	ctx, cancel := context.WithTimeout(ctx, a.session.Timeout()/12) // nobody has to wait for this
 	defer cancel()
-	for {
-		holder, err := readNode(ctx, a.session, a.queue+"/"+a.first)
+	for first := d.holderNode(a); first != "" && first != a.node; first = d.holderNode(a) {
+		holder, err := readNode(ctx, a.session, a.queue+"/"+first)
 		if !errors.Is(err, gozk.ErrNoNode) {
 			return holder.data
 		}
-		nodes, _, err := children(ctx, a.session, a.queue) // the lock has another holder now
-		first, _ := firstOf(nodes)
-		if err != nil || first == "" || first == a.node {
-			return ""
+		if d.holderNode(a) == first && d.findNextHolder(ctx, a, first) != nil {
+			break
 		}
-		a.first = first
 	}
+	return ""
 }
 
 // waitForPredecessor returns nil when the predecessor has changed. Then findPredecessor has to look again: it may have
@@ -212,7 +213,7 @@ func (d *driver) waitForPredecessor(ctx context.Context, a *attempt, predecessor
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-firstLook:
-			a.request.HeldBy(a.readHolder(ctx))
+			a.request.HeldBy(d.readHolder(ctx, a))
 		case <-due.C:
 			// A server that hangs or has lost its leader does not report the change. The heartbeat notices that, and the
 			// session moves to another server.
@@ -221,7 +222,7 @@ func (d *driver) waitForPredecessor(ctx context.Context, a *attempt, predecessor
 					return err
 				}
 			}
-			a.request.HeldBy(a.readHolder(ctx)) // it may have changed
+			a.request.HeldBy(d.readHolder(ctx, a)) // it may have changed
 		}
 	}
 }

@@ -37,6 +37,12 @@ func (d *driver) list(ctx context.Context, a *attempt) (listing, error) {
 		return newListing(nodes, container), err
 	}
 	r := d.unsent.join(context.WithoutCancel(ctx), queueInSession{a.session, a.queue})
+	done := a.session.AwaitTurn(ctx)
+	select {
+	case <-r.sent:
+	case <-ctx.Done():
+	}
+	done()
 	select {
 	case <-r.done:
 		return r.listing, r.err
@@ -58,6 +64,7 @@ type queueInSession struct {
 }
 
 type listingRequest struct {
+	sent    chan struct{} // closed when it no longer waits for its turn
 	done    chan struct{} // closed when the other fields are set, with the session at the latest
 	listing listing
 	err     error
@@ -71,7 +78,7 @@ func (u *unsentListings) join(ctx context.Context, q queueInSession) *listingReq
 		if u.requests == nil {
 			u.requests = make(map[queueInSession]*listingRequest)
 		}
-		r = &listingRequest{done: make(chan struct{})}
+		r = &listingRequest{sent: make(chan struct{}), done: make(chan struct{})}
 		u.requests[q] = r
 		go u.send(ctx, q, r)
 	}
@@ -96,7 +103,34 @@ func (u *unsentListings) remove(q queueInSession, r *listingRequest) {
 	defer u.mu.Unlock()
 	if u.requests[q] == r {
 		delete(u.requests, q)
+		close(r.sent)
 	}
+}
+
+func (d *driver) holderNode(a *attempt) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return a.first
+}
+
+// findNextHolder lists the queue of a, whose first node has gone. It also tells the other attempts
+// that wait to share the lock, so that they need no listing of their own.
+func (d *driver) findNextHolder(ctx context.Context, a *attempt, gone string) error {
+	seen, err := d.list(ctx, a)
+	if err != nil {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	a.first = seen.first
+	if a.request.Shared {
+		for _, other := range d.attempts {
+			if other.first == gone { // the name of a node is unique
+				other.first = seen.first
+			}
+		}
+	}
+	return nil
 }
 
 // isStillInCrowd reports whether the queue was crowded when the attempt entered it, and still is.

@@ -68,7 +68,7 @@ func (d *driver) try(ctx context.Context, r lease.Request) (lease.Grant, error) 
 	// There may still be a predecessor. Attempts to share a lock do not ask for a version, go-zookeeper's own Lock does not change
 	// it, and without the permission to write we can do neither.
 	if err == nil && predecessor != "" {
-		holder := a.readHolder(ctx)
+		holder := d.readHolder(ctx, a)
 		if err = d.remove(ctx, a); err == nil {
 			err = &fencelock.HeldError{Holder: holder}
 		}

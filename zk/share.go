@@ -21,7 +21,8 @@ import (
 //   - Therefore, an exclusive lock is only granted when the node does not exist or has been deleted.
 //
 // So the token is never older than the last exclusive lock. An attempt creates, changes or deletes the node in a transaction that
-// checks that its own node still exists. Otherwise a late request could make tokens fall.
+// checks that its own node still exists, or that nobody has entered the queue since it has left.
+// Otherwise a late request could make tokens fall.
 
 // sharedToken is the name of that node. For go-zookeeper's own Lock, which does not ignore it, it is the last one in the queue.
 const sharedToken = "token-lock-2147483647"
@@ -105,7 +106,27 @@ func (a *attempt) deleteNode(client *gozk.Conn, node string) error {
 			}
 		}
 	}
+	if a.request.Shared {
+		if err := a.deleteAndCount(client, node); !errors.Is(err, gozk.ErrNoNode) && !errors.Is(err, gozk.ErrNoAuth) {
+			return err
+		}
+	}
 	return client.Delete(node, -1)
+}
+
+// deleteAndCount deletes the node of a shared lock if the token exists, and learns in the same
+// transaction how many nodes there were. Those who release at the same time have all seen each other.
+// The last of them finds that it was alone, and deletes the token unless somebody has joined since.
+func (a *attempt) deleteAndCount(client *gozk.Conn, node string) error {
+	token := a.queue + "/" + sharedToken
+	results, err := client.Multi(&gozk.SetDataRequest{Path: a.queue, Version: anyVersion},
+		&gozk.CheckVersionRequest{Path: token, Version: anyVersion}, &gozk.DeleteRequest{Path: node, Version: anyVersion})
+	if err == nil && results[0].Stat.NumChildren == 2 { // the node and the token
+		// The lock is released, whatever becomes of this request.
+		_, _ = client.Multi(&gozk.CheckVersionRequest{Path: a.queue, Version: results[0].Stat.Version},
+			&gozk.DeleteRequest{Path: token, Version: anyVersion})
+	}
+	return err
 }
 
 // breakShared ends all shared locks whose token is t. Processes that are still waiting to share the lock queue again.

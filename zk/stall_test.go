@@ -24,6 +24,7 @@ const (
 	opSync        = 9
 	opPing        = 11
 	opGetChildren = 12
+	opMulti       = 14
 )
 
 // tappedConn sends a request only if pass returns true. The library writes each in one piece.
