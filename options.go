@@ -31,7 +31,8 @@ func TTL(d time.Duration) Option {
 // Wait(0) it makes one attempt, so that [WithLock] can try to get a lock without waiting.
 //
 // When the time is over, the error matches [ErrHeld], or context.DeadlineExceeded if the server has
-// not answered at all. A positive value below a microsecond lacks its unit, and is refused.
+// not answered at all. As after the end of its ctx, Acquire may need up to 100 ms more to return.
+// A positive value below a microsecond lacks its unit, and is refused.
 func Wait(max time.Duration) Option {
 	return func(s *option.Set) { s.Wait = max; s.Give(option.Wait) }
 }
@@ -84,11 +85,13 @@ func MinHold(d time.Duration) Option {
 // exclusive lock. So many workers can use something at the same time, and one migration can have it
 // to itself. Shared is for calls only.
 //
-// All who share a lock have the same [Token]. It is greater than the tokens of all earlier holders,
-// and lower than those of all later ones. So a [Fence] works as for exclusive locks, but it does
-// not order the writes of holders that share a lock. With [MinToken](t), a shared token may be equal
-// to t. If the present shared token is lower than t, the server issues a new one. A fence then
-// refuses the holders of the old one.
+// All who share a lock have the same [Token]. It is greater than the tokens of all earlier exclusive
+// holders, and lower than those of all later ones. So a [Fence] works as for exclusive locks, but it
+// does not order the writes of holders that share a lock. On etcd and ZooKeeper, a new reader may
+// get the token of readers that have died, if nobody has had the lock alone in between.
+//
+// With [MinToken](t), a shared token may be equal to t. If the present shared token is lower than t,
+// the server issues a new one. A fence then refuses the holders of the old one.
 //
 // If somebody is waiting for the exclusive lock, new shared locks have to wait until after that, so
 // that it is not delayed forever. The goroutines of a process do not pass shared locks on to each
