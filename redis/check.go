@@ -3,9 +3,11 @@ package redis
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/redisnode"
@@ -13,40 +15,54 @@ import (
 
 var _ fencelock.Checker = (*Locker)(nil)
 
-// Check implements [fencelock.Checker]. Besides the trial, it has these findings about each master:
+// Check implements [fencelock.Checker]. Besides those of the trial (trial, latency and wake-up), it
+// has these findings about each master that can get locks:
 //
 //	version      Redis 7 or later, or Valkey
 //	eviction     maxmemory-policy is noeviction, or maxmemory is 0
-//	persistence  appendonly is on, appendfsync is always, and no-appendfsync-on-rewrite is off
-//	failover     the server is no replica, and none is connected to it
+//	persistence  the append-only file is complete, and each write waits for it
+//	failover     the server is no replica, and has neither a replica nor a Sentinel
 //	timeouts     the client has a ReadTimeout of 30 ms or more, and stops repeating within 5 minutes
-//	cluster      appears if the server is a part of a cluster, but the client is for one server
+//	cluster      appears if the server is a part of a cluster, but the client is not a cluster client
 //
-// It reads INFO, and CONFIG GET for appendfsync and what else INFO does not tell. If the server
-// refuses these, the findings have the level unknown. Check cannot see whether anything would
-// promote a replica, so it warns of every one.
+// It writes and deletes a key with a TTL on each master. If a master refuses that, or forbids a
+// command of the locks, that is the failure of the trial. It writes nothing to a replica.
+//
+// It reads INFO, PUBSUB NUMSUB and CLUSTER INFO, and CONFIG GET for what INFO does not tell. If the
+// server refuses these, the findings have the level unknown. Check cannot see whether anything would
+// promote a replica, so it warns of every one. To mend persistence, see docs/redis.md#persistence.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	return l.engine.Check(ctx, lease.Checkup{
-		Settings:  l.driver.checkSettings,
-		NewDriver: func(option.Set) (lease.Driver, error) { return l.driver.contender(), nil },
-		Listens:   func(d lease.Driver) bool { return d.(*driver).inbox.isSubscribed() },
-		WakeFix:   "allow SUBSCRIBE, PUBLISH and the channels that begin with the prefix, in an ACL: &" + l.driver.prefix + "*",
+		Survey:      l.driver.survey,
+		NewDriver:   func(option.Set) (lease.Driver, error) { return l.driver.contender(), nil },
+		Interrupted: func(err error) bool { return errors.Is(err, errNoReply) || redisnode.IsInterruption(err) },
+		Listens:     func(d lease.Driver) bool { return d.(*driver).inbox.isSubscribed() },
+		WakeFix:     l.driver.node.WakeFix(l.driver.prefix),
 	})
 }
 
-func (d *driver) checkSettings(ctx context.Context) ([]fencelock.Finding, error) {
+func (d *driver) survey(ctx context.Context) (checkup.Report, error) {
 	needs := redisnode.Needs{
+		Prefix:      d.prefix,
+		Commands:    "+eval +evalsha +time +get +set +append +del +exists +pttl +pexpire +hget +hmget +hset +hdel +rpush +lpop +lpos +lrange +lrem",
 		Loses:       "locks and what the fence has admitted",
 		Expiring:    "locks",
-		Otherwise:   "; or keep the fence in your database",
+		Otherwise:   "; or leave the server as it is, and keep the fence in your database",
 		FailoverFix: "keep the fence in your database",
 		RepeatLimit: 5 * time.Minute, // the life of a tombstone
 	}
 	if d.replicas.n == 0 {
-		needs.FailoverFix += "; redis.MinReplicas(1, 50*time.Millisecond) makes the loss of a lock less likely"
+		needs.FailoverFix += "; redis.MinReplicas(1, 50*time.Millisecond) makes the loss of a lock less likely, but refuses all locks while no replica answers"
 	}
-	reports, err := d.node.Check(ctx, needs)
-	return redisnode.Merge(reports), err
+	exams, err := d.node.Examine(ctx, needs, "", "")
+	reports := make([]checkup.Report, len(exams))
+	for i := 0; i < len(exams) && err == nil; i++ {
+		reports[i], err = exams[i].Report(ctx, exams[i].Addr, false)
+	}
+	if err != nil {
+		return checkup.Report{}, err
+	}
+	return checkup.Merge(reports), nil
 }
 
 // contender returns a driver with the settings of d and a subscription of its own, as another

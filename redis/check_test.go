@@ -1,11 +1,10 @@
 package redis_test
 
 import (
-	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,37 +13,24 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/redis"
 )
 
-// levels is the level of each finding that is not ok, by its id.
-type levels map[string]fencelock.Level
-
 const (
-	unknown = fencelock.LevelUnknown
-	warning = fencelock.LevelWarning
-	failure = fencelock.LevelFailure
+	verified = fencelock.LevelOK
+	unknown  = fencelock.LevelUnknown
+	warning  = fencelock.LevelWarning
+	failure  = fencelock.LevelFailure
 )
 
-// checkFinds fails unless exactly the wanted findings are not ok. It returns the text of all.
-func checkFinds(t *testing.T, client redis.Client, want levels, opts ...fencelock.Option) string {
+// checkFinds fails unless exactly the wanted findings, such as "warning failover", are not ok.
+func checkFinds(t *testing.T, client redis.Client, want ...string) testlock.Findings {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	findings, err := open(t, client, opts...).Check(ctx)
-	require.NoError(t, err)
-	got, text := levels{}, ""
-	for _, f := range findings {
-		text += f.String() + "\n"
-		require.Equal(t, f.Level == fencelock.LevelOK, f.Fix == "", f)
-		if f.Level != fencelock.LevelOK {
-			got[f.ID] = f.Level
-		}
-	}
-	require.Equal(t, want, got, text)
-	require.NotContains(t, text, "password")
-	return text
+	findings := testlock.Check(t, open(t, client))
+	findings.RequireOnly(t, want...)
+	return findings
 }
 
 // asUser applies the ACL rule of docs/redis.md and then more rules, and returns a client of that user.
@@ -62,69 +48,80 @@ func TestCheckPassesOnTheSetUpOfThePage(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartDurableRedis(t, "--maxmemory", "1gb")
 	for _, protocol := range []int{2, 3} {
-		text := checkFinds(t, dial(t, s.Addr(), func(o *goredis.Options) { o.Protocol = protocol }), levels{})
+		findings := checkFinds(t, dial(t, s.Addr(), func(o *goredis.Options) { o.Protocol = protocol }))
 		for _, id := range []string{"trial", "version", "eviction", "persistence", "failover", "timeouts"} {
-			require.Contains(t, text, "ok "+id+": ")
+			findings.Require(t, id, verified)
 		}
 	}
-	checkFinds(t, asUser(t, s, "+config|get"), levels{})
-	checkFinds(t, asUser(t, s, "-config"), levels{"persistence": unknown})
+	checkFinds(t, asUser(t, s), "unknown persistence")
+	checkFinds(t, asUser(t, s, "+config|get"))
+	s.Do("CONFIG", "SET", "maxmemory", "0", "maxmemory-policy", "allkeys-lru")
+	checkFinds(t, dial(t, s.Addr())).Require(t, "eviction", verified, "maxmemory is 0")
 }
 
-func TestCheckFindsWrongSettings(t *testing.T) {
+// INFO says that the append-only file is on as soon as its first rewrite begins, and also if that fails.
+func TestCheckDoesNotTrustAnAppendOnlyFileThatIsNotWrittenYet(t *testing.T) {
 	t.Parallel()
-	for settings, c := range map[string]struct {
-		want levels
-		says string
-	}{
-		"--appendonly no":                                 {levels{"persistence": warning}, "appendonly is off"},
-		"--appendfsync everysec":                          {levels{"persistence": warning}, "appendfsync is everysec"},
-		"--no-appendfsync-on-rewrite yes":                 {levels{"persistence": warning}, "fix: no-appendfsync-on-rewrite no"},
-		"--maxmemory-policy allkeys-lru --maxmemory 1gb":  {levels{"eviction": warning}, "full server forgets locks and what the fence"},
-		"--maxmemory-policy volatile-ttl --maxmemory 1gb": {levels{"eviction": warning}, "full server forgets locks;"},
-		"--maxmemory-policy allkeys-lru":                  {levels{}, "maxmemory is 0"},
-		"--maxmemory 1":                                   {levels{"trial": failure}, "OOM"},
+	s := testserver.StartRedisInUse(t, "appendfsync always")
+	s.Do("CONFIG", "SET", "rdb-key-save-delay", "1000000")
+	s.Do("CONFIG", "SET", "appendonly", "yes")
+	checkFinds(t, dial(t, s.Addr()), "unknown persistence")
+
+	s.Do("CONFIG", "SET", "appendonly", "no") // ends the rewrite
+	files := filepath.Join(s.Dir(), "appendonlydir")
+	require.NoError(t, os.RemoveAll(files))
+	require.NoError(t, os.WriteFile(files, nil, 0o600))
+	s.Do("MULTI")  // has no effect
+	s.Do("BGSAVE") // so that the rewrite is only scheduled, and CONFIG SET succeeds
+	s.Do("CONFIG", "SET", "appendonly", "yes")
+	s.Do("CONFIG", "SET", "rdb-key-save-delay", "0")
+	s.Do("FLUSHALL") // ends the snapshot
+	eventually(t, func() bool { return s.Info("persistence")["aof_last_bgrewrite_status"] == "err" }, "the rewrite fails")
+	checkFinds(t, dial(t, s.Addr()), "warning persistence").Require(t, "persistence", warning, "has failed")
+}
+
+func TestCheckSaysWhatTheServerHides(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartDurableRedis(t)
+	checkFinds(t, asUser(t, s, "+config|get", "-pubsub"), "unknown failover")
+	checkFinds(t, asUser(t, s, "+config|get", "-info"), "unknown version", "unknown failover", "unknown persistence")
+	checkFinds(t, asUser(t, s, "-config", "-info"), "unknown version", "unknown failover", "unknown persistence", "unknown eviction")
+}
+
+func TestCheckGivesOneFindingIfItCannotLogIn(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	s.Do("ACL", "SETUSER", "app", "on", ">right", "~*", "&*", "+@all")
+	s.Do("CONFIG", "SET", "requirepass", "right")
+	for says, set := range map[string]func(*goredis.Options){
+		"NOAUTH":    func(*goredis.Options) {},
+		"WRONGPASS": func(o *goredis.Options) { o.Username, o.Password = "app", "zqzq" },
+		"DB index":  func(o *goredis.Options) { o.Password, o.DB = "right", 99 },
 	} {
-		t.Run(settings, func(t *testing.T) {
-			t.Parallel()
-			s := testserver.StartDurableRedis(t, strings.Fields(settings)...)
-			require.Contains(t, checkFinds(t, dial(t, s.Addr()), c.want), c.says)
-		})
+		findings := checkFinds(t, dial(t, s.Addr(), set), "failure trial")
+		require.Len(t, findings, 1)
+		require.NotContains(t, findings.Require(t, "trial", failure, says).String(), "zqzq")
 	}
 }
 
-func TestCheckFindsMissingRights(t *testing.T) {
-	t.Parallel()
-	for rules, c := range map[string]struct {
-		want levels
-		says string
-	}{
-		"-time":         {levels{"trial": failure}, "locks do not work"},
-		"resetchannels": {levels{"wake-up": warning}, "&fencelock/*"},
-		"-info":         {levels{"version": unknown, "failover": unknown}, "appendfsync is always"},
-		"-info -config": {levels{"version": unknown, "failover": unknown, "eviction": unknown, "persistence": unknown}, "look up"},
-	} {
-		t.Run(rules, func(t *testing.T) {
-			if rules == "resetchannels" && testing.Short() {
-				t.Skip("long: make test-long runs it")
-			}
-			t.Parallel()
-			client := asUser(t, testserver.StartDurableRedis(t), strings.Fields("+config|get "+rules)...)
-			require.Contains(t, checkFinds(t, client, c.want), c.says)
-		})
-	}
-}
-
-func TestCheckFindsReplicas(t *testing.T) {
+func TestCheckFindsReplicasAndWritesNothingOnThem(t *testing.T) {
 	t.Parallel()
 	pair := testserver.RedisPair(t, "--appendonly", "yes", "--appendfsync", "always")
-	require.Contains(t, checkFinds(t, dial(t, pair.Primary.Addr()), levels{"failover": warning}), "MinReplicas")
-	checkFinds(t, dial(t, pair.Replica.Addr()), levels{"trial": failure, "failover": failure})
-	// The primary's trial has used the same name, and its writes can reach a new replica a second late.
-	pair.Primary.Do("SET", "last", "")
-	eventually(t, func() bool { return pair.Replica.Do("EXISTS", "last") == int64(1) }, "the replica has caught up")
-	pair.Replica.Do("CONFIG", "SET", "replica-read-only", "no") // then the trial notices nothing
-	checkFinds(t, dial(t, pair.Replica.Addr()), levels{"failover": failure})
+	clients := []*goredis.Client{dial(t, pair.Replica.Addr()), asUser(t, pair.Replica, "-info")}
+	for _, readOnly := range []string{"yes", "no"} {
+		pair.Replica.Do("CONFIG", "SET", "replica-read-only", readOnly)
+		for _, client := range clients {
+			checkFinds(t, client, "unknown trial", "failure failover")
+		}
+	}
+	require.Zero(t, pair.Replica.Calls("eval", "evalsha"))
+	require.Equal(t, int64(0), pair.Replica.Do("DBSIZE"))
+
+	primary := dial(t, pair.Primary.Addr())
+	checkFinds(t, primary, "warning failover").Require(t, "failover", warning, "MinReplicas")
+	pair.Replica.Kill()
+	eventually(t, func() bool { return pair.Primary.Info("replication")["connected_slaves"] == "0" }, "the replica is gone")
+	checkFinds(t, primary, "unknown failover")
 }
 
 func TestCheckFindsWrongTimeouts(t *testing.T) {
@@ -132,13 +129,13 @@ func TestCheckFindsWrongTimeouts(t *testing.T) {
 	s := testserver.StartDurableRedis(t)
 	for says, read := range map[string]time.Duration{"no ReadTimeout": -1, "only for 5m0s": 2 * time.Minute} {
 		client := dial(t, s.Addr(), func(o *goredis.Options) { o.ReadTimeout = read })
-		require.Contains(t, checkFinds(t, client, levels{"timeouts": warning}), says)
+		checkFinds(t, client, "warning timeouts").Require(t, "timeouts", warning, says)
 	}
-	checkFinds(t, dial(t, s.Addr(), func(o *goredis.Options) { o.ReadTimeout, o.MaxRetries = 2*time.Minute, -1 }), levels{})
-	checkFinds(t, struct{ redis.Client }{dial(t, s.Addr())}, levels{"timeouts": unknown})
+	checkFinds(t, dial(t, s.Addr(), func(o *goredis.Options) { o.ReadTimeout, o.MaxRetries = 2*time.Minute, -1 }))
+	checkFinds(t, struct{ redis.Client }{dial(t, s.Addr())}, "unknown timeouts")
 	// A real timeout of 10 ms would end the check on a busy machine.
 	hasty := otherOptions{dial(t, s.Addr()), &goredis.Options{ReadTimeout: 10 * time.Millisecond}}
-	require.Contains(t, checkFinds(t, hasty, levels{"timeouts": warning}), "ReadTimeout is 10ms")
+	checkFinds(t, hasty, "warning timeouts").Require(t, "timeouts", warning, "ReadTimeout is 10ms")
 }
 
 // otherOptions is a client that reports other options than it has.
@@ -155,30 +152,95 @@ func TestCheckLooksAtEachMaster(t *testing.T) {
 	}
 	t.Parallel()
 	c := testserver.RedisCluster(t, "--appendonly", "yes", "--appendfsync", "always")
-	require.Contains(t, checkFinds(t, dialCluster(t, c), levels{}), "ok persistence: all 3 servers: ")
+	client := dialCluster(t, c)
+	checkFinds(t, client).Require(t, "persistence", verified, "all 3 servers: ")
 
 	c.Nodes[1].Do("CONFIG", "SET", "appendfsync", "no")
-	text := checkFinds(t, dialCluster(t, c), levels{"persistence": warning})
-	require.Contains(t, text, fmt.Sprintf("warning persistence: %s: appendfsync is no", c.Nodes[1].Addr()))
+	checkFinds(t, client, "warning persistence").Require(t, "persistence", warning, c.Nodes[1].Addr()+": appendfsync is no")
+	c.Nodes[1].Do("CONFIG", "SET", "appendfsync", "always")
 
-	// The trial passes or fails, depending on where its names are.
-	findings, err := open(t, dial(t, c.Nodes[0].Addr())).Check(long(t))
-	require.NoError(t, err)
-	require.Contains(t, fmt.Sprint(findings), "failure cluster: ")
+	for _, n := range c.Nodes {
+		checkFinds(t, dial(t, n.Addr()), "unknown trial", "failure cluster")
+		for says, fault := range map[string]struct{ begin, end string }{
+			"OOM":        {"CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0"},
+			"NOREPLICAS": {"CONFIG SET min-replicas-to-write 1", "CONFIG SET min-replicas-to-write 0"},
+			"+set":       {"ACL SETUSER default -set", "ACL SETUSER default +set"},
+			"HSET":       {"ACL SETUSER default -hset", "ACL SETUSER default +hset"},
+		} {
+			n.Do(strings.Fields(fault.begin)...)
+			checkFinds(t, client, "failure trial").Require(t, "trial", failure, n.Addr()+": ", says)
+			n.Do(strings.Fields(fault.end)...)
+		}
+	}
+	checkFinds(t, struct{ redis.Client }{client}, "unknown timeouts", "unknown cluster")
 
-	l := open(t, dialCluster(t, c))
+	// With a hash tag in the prefix, only one master can get locks.
+	full := c.Node("{a}")
+	full.Do("CONFIG", "SET", "maxmemory", "1")
+	require.NotEqual(t, full, c.Node("{b}"))
+	testlock.Check(t, open(t, client, fencelock.Prefix("{a}"))).RequireOnly(t, "failure trial")
+	testlock.Check(t, open(t, client, fencelock.Prefix("{b}"))).RequireOnly(t)
+	full.Do("CONFIG", "SET", "maxmemory", "0")
+
+	c.AddReplica(c.Nodes[0]).Kill()
+	eventually(t, func() bool { return c.Nodes[0].Info("replication")["connected_slaves"] == "0" }, "the replica is gone")
+	checkFinds(t, client, "warning failover")
+
 	c.Nodes[2].Kill()
-	_, err = l.Check(long(t))
+	_, err := open(t, client).Check(long(t))
 	require.ErrorContains(t, err, c.Nodes[2].Addr())
 }
 
-func TestCheckBehindSentinel(t *testing.T) {
+func TestCheckWarnsBehindSentinelAlsoIfNoReplicaIsConnected(t *testing.T) {
 	t.Parallel()
-	o := goredis.FailoverOptions{MasterName: "main", SentinelAddrs: []string{testserver.RedisSentinel(t, testserver.StartDurableRedis(t))}}
+	s := testserver.StartDurableRedis(t)
+	o := goredis.FailoverOptions{MasterName: "main", SentinelAddrs: []string{testserver.RedisSentinel(t, s)}}
 	forCluster := o
 	for _, client := range []goredis.UniversalClient{goredis.NewFailoverClient(&o), goredis.NewFailoverClusterClient(&forCluster)} {
 		t.Cleanup(func() { _ = client.Close() })
-		checkFinds(t, client, levels{})
+		checkFinds(t, client, "warning failover").Require(t, "failover", warning, "Sentinel")
+	}
+	checkFinds(t, asUser(t, s, "+config|get"), "warning failover")
+}
+
+// inTrial matches the requests about the lock that the contenders of the trial pass around.
+func inTrial(request []string) bool {
+	return slices.ContainsFunc(request, func(word string) bool { return strings.HasSuffix(word, "/trial") })
+}
+
+func TestCheckRepeatsATrialWhoseConnectionWasCut(t *testing.T) {
+	t.Parallel()
+	p := testserver.NewRedisProxy(t, testserver.StartDurableRedis(t).Addr())
+	cut := p.CutReply(inTrial)
+	checkFinds(t, dial(t, p.Addr(), func(o *goredis.Options) { o.MaxRetries = -1 }))
+	cut.Wait()
+}
+
+func TestCheckDoesNotBlameTheLocksForAServerThatStalls(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	for _, stall := range []time.Duration{5 * time.Second, 12 * time.Second, 20 * time.Second} {
+		t.Run(stall.String(), func(t *testing.T) {
+			t.Parallel()
+			s := testserver.StartDurableRedis(t)
+			p := testserver.NewRedisProxy(t, s.Addr())
+			l, held, resumed := open(t, dial(t, p.Addr())), p.Hold(inTrial), make(chan struct{})
+			go func() {
+				defer close(resumed)
+				<-held.Caught()
+				s.Pause()
+				held.Release()
+				time.Sleep(stall)
+				s.Resume()
+			}()
+			findings, err := l.Check(t.Context())
+			held.Wait()
+			<-resumed
+			testlock.Findings(findings).RequireOnly(t)
+			require.Equal(t, err != nil, findings == nil, "%v", err)
+		})
 	}
 }
 
@@ -189,7 +251,5 @@ func TestCheckRefusesRedis6(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink(testserver.Binary(t, "run scripts/conda redis-server-6", "redis-server-6"), filepath.Join(dir, "redis-server")))
 	t.Setenv("PATH", dir+string(os.PathListSeparator)+os.Getenv("PATH"))
-	findings, err := open(t, dial(t, testserver.StartDurableRedis(t).Addr())).Check(long(t))
-	require.NoError(t, err)
-	require.Contains(t, fmt.Sprint(findings), "failure version: Redis 6.")
+	checkFinds(t, dial(t, testserver.StartDurableRedis(t).Addr()), "unknown trial", "failure version").Require(t, "version", failure, "Redis 6.")
 }

@@ -4,219 +4,227 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 )
 
 // minVersion is the oldest major version of Redis that we support. Valkey began as Redis 7.
 const minVersion = 7
 
-// Needs is what differs between the backends that check a server.
-type Needs struct {
-	Loses       string        // what a server loses with its data
-	Expiring    string        // the part of it that has a TTL, which the volatile policies evict
-	Otherwise   string        // ends the fix for a server that is not durable
-	FailoverFix string        // for a server with replicas
-	RepeatLimit time.Duration // for how long the client may repeat a request; 0 means any time
-}
-
-// Report is what Check has found on one server and its client.
-type Report struct {
-	Server   string // its address if it is a part of a cluster; the caller may set another name
-	RunID    string // empty if the server does not tell
-	Findings []fencelock.Finding
-}
-
-// Check looks at the settings of each master, and of the client. It fails if a master does not
-// answer.
-func (n *Node) Check(ctx context.Context, needs Needs) ([]Report, error) {
-	masters, err := n.Masters(ctx)
-	if err != nil {
-		return nil, err
+// Report returns the findings about the server and its client. spare means that the server is a node
+// of Redlock, and that locks work without those nodes that have refused the probe.
+func (e *Exam) Report(ctx context.Context, server string, spare bool) (checkup.Report, error) {
+	refusalID, unfit := checkup.Trial, func(message, fix string) checkup.Answer { return checkup.Failure(message, fix).SkipTrial() }
+	if spare {
+		refusalID, unfit = "members", checkup.Warning
 	}
-	reports := make([]Report, len(masters))
-	for i, m := range masters {
-		s, readErr := m.settings(ctx)
-		if readErr != nil {
-			if m.Addr != "" {
-				readErr = fmt.Errorf("%s: %w", m.Addr, readErr)
-			}
-			return nil, readErr
+	return checkup.Survey{Server: server, Questions: []checkup.Question{
+		checkup.Known("failover", e.role()),
+		checkup.Known("cluster", e.shard(unfit)),
+		checkup.Known(refusalID, e.refusal(unfit)),
+		checkup.Known("version", e.version(unfit)),
+		checkup.Known("eviction", e.eviction()),
+		checkup.Known("persistence", e.persistence()),
+		checkup.Known("failover", e.failover()),
+		checkup.Known("timeouts", e.node.timeouts(e.needs)),
+	}}.Run(ctx)
+}
+
+// verdict is the answer for a server on which we cannot lock.
+type verdict func(message, fix string) checkup.Answer
+
+// lastingConfig ends a fix that uses CONFIG SET. In a container, CONFIG REWRITE often has no file,
+// and an argument overrides the file.
+const lastingConfig = "`CONFIG REWRITE`, and make the same change wherever else the server gets its settings at start-up"
+
+// notPlain matches what an ACL pattern, or a line for redis-cli, cannot contain literally.
+var notPlain = regexp.MustCompile(`[^\w/:.{}-]`)
+
+// grant returns the fix that gives the client's user more privileges. The parentheses make them a
+// selector, so that the new commands do not apply to the keys that the user could already read.
+// PREFIX stands for the pattern of our keys and channels.
+func (n *Node) grant(prefix, rules string) string {
+	var user string
+	switch c := n.client.(type) {
+	case singleClient:
+		user = c.Options().Username
+	case interface{ Options() *redis.ClusterOptions }:
+		user = c.Options().Username
+	}
+	pattern := notPlain.ReplaceAllStringFunc(prefix, func(s string) string { return strings.Repeat("?", len(s)) }) + "*"
+	return fmt.Sprintf("run `ACL SETUSER %s (%s)` on the server and its replicas, and then `ACL SAVE` if they have an aclfile, or else `CONFIG REWRITE`",
+		cmp.Or(user, "YOUR_USER"), strings.ReplaceAll(rules, "PREFIX", pattern))
+}
+
+// WakeFix returns the fix for waiters that are not woken.
+func (n *Node) WakeFix(prefix string) string {
+	return "if no proxy blocks subscriptions, " + n.grant(prefix, "&PREFIX +subscribe +publish +pubsub|numsub")
+}
+
+// lookUp returns the fix for a server that hides something.
+func (e *Exam) lookUp(what string) string {
+	return "look up " + what + "; to let the check see it, " + e.node.grant("", "+info +pubsub|numsub +cluster|info")
+}
+
+func (e *Exam) role() checkup.Answer {
+	if !e.isReplica() {
+		return checkup.Answer{}
+	}
+	return checkup.Failure("the server is a replica, so it refuses locks, or grants those that its primary has granted",
+		"connect to the primary; behind Sentinel, use redis.NewFailoverClient").SkipTrial().EndSurvey()
+}
+
+func (e *Exam) shard(unfit verdict) checkup.Answer {
+	_, single := e.node.client.(singleClient)
+	switch masters, _ := strconv.Atoi(e.cluster["cluster_size"]); {
+	case begins(e.Refusal, "MOVED "), single && masters > 1:
+		return unfit("the server is a part of a cluster, but the client is for one server, so most names cannot be locked",
+			"create the client with redis.NewClusterClient").EndSurvey()
+	case e.Addr == "" && masters > 1:
+		return checkup.Unknown("the client is wrapped, so the check cannot ask each master of the cluster", "check with the cluster client itself")
+	}
+	return checkup.Answer{}
+}
+
+func (e *Exam) refusal(unfit verdict) checkup.Answer {
+	message, fix := "the server refuses locks", "remove the cause of this error"
+	switch text := ServerText(e.Refusal); {
+	case e.Refusal == nil:
+		return checkup.Answer{}
+	case lacksPassword(e.Refusal), begins(e.Refusal, "WRONGPASS", "AUTH ", "invalid password"):
+		message, fix = "the server refuses the login", "correct the client's user name and password"
+	case begins(e.Refusal, "NOPERM", "The user executing the script", "ACL failure in script"):
+		message = "the user may not lock the check's own names, which begin with fencelock-check/"
+		fix = e.node.grant(e.needs.Prefix, "~PREFIX "+e.needs.Commands) + "; the user can then run scripts, and change every key with the prefix"
+	case strings.Contains(text, "NOREPLICAS"):
+		fix = "bring back the replicas that min-replicas-to-write asks for; with a lower number, a failover could lose more writes of all clients"
+	case strings.Contains(text, "OOM "):
+		size := "SIZE"
+		if used, err := strconv.ParseInt(e.info["used_memory"], 10, 64); err == nil {
+			limit, _ := strconv.ParseInt(e.config["maxmemory"], 10, 64)
+			size = fmt.Sprint((max(used, limit)>>20)*5/4+16, "mb")
 		}
-		findings := []fencelock.Finding{s.version(), s.eviction(needs), s.persistence(needs), s.failover(needs), n.timeouts(needs)}
-		if s.partOfCluster {
-			findings = append(findings, finding("cluster", fencelock.LevelFailure,
-				"the server is a part of a cluster, but the client is for one server, so most names cannot be locked",
-				"create the client with redis.NewClusterClient"))
-		}
-		reports[i] = Report{m.Addr, s.info["run_id"], findings}
+		fix = "delete data that nobody needs; or, only if the machine has that much memory to spare, run `CONFIG SET maxmemory " + size + "`, then " + lastingConfig
 	}
-	return reports, nil
+	a := unfit(message+": "+e.Refusal.Error(), fix)
+	if e.info["role"] == "" { // it tells nothing, probably for the same cause
+		return a.EndSurvey()
+	}
+	return a
 }
 
-// Merge returns the findings of all reports. Those that several servers have in common become one,
-// and if there is more than one server, each says which it is about.
-func Merge(reports []Report) (merged []fencelock.Finding) {
-	servers := make(map[fencelock.Finding][]string)
-	var ids []string
-	for _, r := range reports {
-		for _, f := range r.Findings {
-			if servers[f] == nil {
-				merged, ids = append(merged, f), append(ids, f.ID)
-			}
-			servers[f] = append(servers[f], r.Server)
-		}
+func (e *Exam) version(unfit verdict) checkup.Answer {
+	if valkey := e.info["valkey_version"]; valkey != "" {
+		return checkup.OK("Valkey " + valkey)
 	}
-	slices.SortStableFunc(merged, func(a, b fencelock.Finding) int {
-		return cmp.Compare(slices.Index(ids, a.ID), slices.Index(ids, b.ID))
-	})
-	if len(reports) == 1 {
-		return merged
-	}
-	for i, f := range merged {
-		about := strings.Join(servers[f], ", ")
-		if len(servers[f]) == len(reports) {
-			about = fmt.Sprintf("all %d servers", len(reports))
-		}
-		merged[i].Message = about + ": " + f.Message
-	}
-	return merged
-}
-
-// settings is what a server tells about itself. What it refuses to tell is empty.
-type settings struct {
-	info          map[string]string
-	partOfCluster bool
-
-	maxMemory, policy                         string
-	appendOnly, appendFsync, noFsyncOnRewrite string
-}
-
-// settings prefers INFO, which the documented ACL rules allow, and sends CONFIG only for the rest.
-func (m Master) settings(ctx context.Context) (s settings, err error) {
-	if s.info, err = m.fields(ctx, "info"); err != nil {
-		return s, err
-	}
-	if s.partOfCluster, err = m.isPartOfCluster(ctx, s.info); err != nil {
-		return s, err
-	}
-	orConfig := func(value, name string) string {
-		if value == "" && err == nil {
-			value, err = m.config(ctx, name)
-		}
-		return value
-	}
-	s.maxMemory = orConfig(s.info["maxmemory"], "maxmemory")
-	s.policy = orConfig(s.info["maxmemory_policy"], "maxmemory-policy")
-	s.appendOnly = orConfig(map[string]string{"0": "no", "1": "yes"}[s.info["aof_enabled"]], "appendonly")
-	if s.appendOnly == "yes" {
-		s.appendFsync = orConfig("", "appendfsync")
-		s.noFsyncOnRewrite = orConfig("", "no-appendfsync-on-rewrite")
-	}
-	return s, err
-}
-
-func finding(id string, level fencelock.Level, message, fix string) fencelock.Finding {
-	return fencelock.Finding{ID: id, Level: level, Message: message, Fix: fix}
-}
-
-func (s settings) version() fencelock.Finding {
-	const id = "version"
-	if valkey := s.info["valkey_version"]; valkey != "" {
-		return finding(id, fencelock.LevelOK, "Valkey "+valkey, "")
-	}
-	version := s.info["redis_version"]
+	version := e.info["redis_version"]
 	first, _, _ := strings.Cut(version, ".")
 	supported := fmt.Sprintf("Redis %d or later, or Valkey", minVersion)
 	switch major, err := strconv.Atoi(first); {
 	case err != nil:
-		return finding(id, fencelock.LevelUnknown, "the server does not tell its version", "allow INFO, or look up that it is "+supported)
+		return checkup.Unknown("the server does not tell its version", e.lookUp("that it is "+supported))
 	case major < minVersion:
-		return finding(id, fencelock.LevelFailure, "Redis "+version+" is not supported, so locks may not work", "upgrade to "+supported)
+		return unfit("Redis "+version+" is not supported", "upgrade to "+supported)
 	}
-	return finding(id, fencelock.LevelOK, "Redis "+version, "")
+	return checkup.OK("Redis " + version)
 }
 
-func (s settings) eviction(needs Needs) fencelock.Finding {
-	const id, fix = "eviction", "maxmemory-policy noeviction"
+func (e *Exam) eviction() checkup.Answer {
+	policy, loses := e.config["maxmemory-policy"], e.needs.Loses
 	switch {
-	case s.policy == "noeviction":
-		return finding(id, fencelock.LevelOK, "maxmemory-policy is noeviction", "")
-	case s.maxMemory == "0":
-		return finding(id, fencelock.LevelOK, "maxmemory is 0, so nothing is evicted", "")
-	case s.policy == "":
-		return finding(id, fencelock.LevelUnknown, "the server does not tell whether it evicts keys", "allow INFO, or look up that it has "+fix)
+	case policy == "noeviction":
+		return checkup.OK("maxmemory-policy is noeviction")
+	case e.config["maxmemory"] == "0":
+		return checkup.OK("maxmemory is 0, so nothing is evicted")
+	case policy == "":
+		return checkup.Unknown("the server does not tell whether it evicts keys", e.lookUp("that maxmemory-policy is noeviction"))
+	case strings.HasPrefix(policy, "volatile-"):
+		loses = e.needs.Expiring
 	}
-	loses := needs.Loses
-	if strings.HasPrefix(s.policy, "volatile-") {
-		loses = needs.Expiring
-	}
-	return finding(id, fencelock.LevelWarning, "maxmemory-policy is "+s.policy+", so a full server forgets "+loses, fix)
+	return checkup.Warning("maxmemory-policy is "+policy+", so a full server forgets "+loses,
+		"if the server is also a cache, give the locks another one, because with noeviction a full server refuses new data from all clients; "+
+			"otherwise run `CONFIG SET maxmemory-policy noeviction`, then "+lastingConfig)
 }
 
-func (s settings) persistence(needs Needs) fencelock.Finding {
-	const id = "persistence"
+func (e *Exam) persistence() checkup.Answer {
+	// A server that starts with appendonly yes ignores its snapshot. So the file must be complete
+	// before the setting can survive a restart.
+	const (
+		written = "wait until `INFO persistence` shows `aof_enabled:1`, `aof_rewrite_scheduled:0`, `aof_rewrite_in_progress:0` and `aof_last_bgrewrite_status:ok`"
+		steps   = "; " + written + "; only then run " + lastingConfig + "; every write of every client then waits for the disk"
+		always  = "`CONFIG SET appendfsync always`"
+		during  = "`CONFIG SET no-appendfsync-on-rewrite no`"
+		lookUp  = "look up that it has appendonly yes and appendfsync always; change them only as docs/redis.md#persistence says, or a restart can erase all data"
+	)
+	loses, fsync, andDuring := e.needs.Loses, e.config["appendfsync"], ""
+	if e.config["no-appendfsync-on-rewrite"] == "yes" {
+		andDuring = " and " + during
+	}
 	switch {
-	case s.appendOnly == "":
-		return finding(id, fencelock.LevelUnknown, "the server does not tell whether a restart forgets "+needs.Loses,
-			"look up that it has appendonly yes and appendfsync always")
-	case s.appendOnly != "yes":
-		return finding(id, fencelock.LevelWarning, "appendonly is off, so a restart forgets "+needs.Loses,
-			"appendonly yes, appendfsync always"+needs.Otherwise)
-	case s.appendFsync == "":
-		return finding(id, fencelock.LevelUnknown, "appendonly is on, but the server refuses CONFIG GET, which tells appendfsync",
-			"look up that it has appendfsync always")
-	case s.appendFsync != "always":
-		return finding(id, fencelock.LevelWarning, "appendfsync is "+s.appendFsync+", so a crash can forget the latest "+needs.Loses,
-			"appendfsync always"+needs.Otherwise)
-	case s.noFsyncOnRewrite == "yes":
-		return finding(id, fencelock.LevelWarning,
-			"no-appendfsync-on-rewrite is on, so a crash during a rewrite or a snapshot can forget the latest "+needs.Loses,
-			"no-appendfsync-on-rewrite no")
+	case e.config["appendonly"] == "no":
+		return checkup.Warning("appendonly is off, so a restart forgets the latest "+loses,
+			"run `CONFIG SET appendonly yes` and "+always+andDuring+" on the running server, because editing its file and restarting it erases all data"+steps+e.needs.Otherwise)
+	case e.info["aof_last_bgrewrite_status"] == "err":
+		return checkup.Warning("the last rewrite of the append-only file has failed; if it was the first, a restart can erase all data",
+			"do not restart the server; remove the cause that its log names, and "+written)
+	case fsync != "" && fsync != "always":
+		return checkup.Warning("appendfsync is "+fsync+", so a crash can forget the latest "+loses, "run "+always+andDuring+steps+e.needs.Otherwise)
+	case andDuring != "":
+		return checkup.Warning("no-appendfsync-on-rewrite is on, so a crash during a rewrite or a snapshot can forget the latest "+loses, "run "+during+steps)
+	case e.info["aof_enabled"] == "":
+		return checkup.Unknown("the server does not tell whether a restart forgets "+loses, lookUp)
+	case e.info["aof_rewrite_in_progress"] == "1", e.info["aof_rewrite_scheduled"] == "1":
+		return checkup.Unknown("the append-only file is being rewritten; if this is the first time, it is not complete yet", written+", and check again")
+	case fsync == "":
+		return checkup.Unknown("appendonly is on, but the server refuses CONFIG GET, which tells appendfsync", lookUp)
 	}
-	return finding(id, fencelock.LevelOK, "appendonly is on, and appendfsync is always", "")
+	return checkup.OK("appendonly is on, and appendfsync is always")
 }
 
-func (s settings) failover(needs Needs) fencelock.Finding {
-	const id = "failover"
-	switch replicas := s.info["connected_slaves"]; {
-	case s.info["role"] == "slave":
-		return finding(id, fencelock.LevelFailure, "the server is a replica, so it refuses locks, or grants those that its primary has granted",
-			"connect to the primary; behind Sentinel, use redis.NewFailoverClient")
-	case replicas == "":
-		return finding(id, fencelock.LevelUnknown, "the server does not tell whether it has replicas",
-			"allow INFO, or look up whether a replica can take over; if so, "+needs.FailoverFix)
-	case replicas != "0":
-		return finding(id, fencelock.LevelWarning,
-			"replication is asynchronous, so a replica that takes over can lack the latest "+needs.Loses, needs.FailoverFix)
+func (e *Exam) failover() checkup.Answer {
+	loses, fix := "a replica that takes over can lack the latest "+e.needs.Loses, e.needs.FailoverFix
+	switch replicas := e.info["connected_slaves"]; {
+	case replicas != "" && replicas != "0":
+		return checkup.Warning("replication is asynchronous, so "+loses, fix)
+	case e.sentinels[sentinelChannel] > 0:
+		return checkup.Warning("Sentinel watches the server, and "+loses, fix)
+	case e.cluster["cluster_known_nodes"] != e.cluster["cluster_size"]:
+		return checkup.Warning("the cluster has nodes without slots, such as replicas, and "+loses, fix)
+	case e.info["repl_backlog_active"] == "1":
+		return checkup.Unknown("no replica is connected, but the server has replicated lately", "look up whether a replica can come back and take over; if so, "+fix)
+	case replicas == "", e.sentinels == nil, e.info["cluster_enabled"] == "1" && len(e.cluster) == 0:
+		return checkup.Unknown("the server does not tell whether it can fail over", e.lookUp("that no replica can take over"))
 	}
-	return finding(id, fencelock.LevelOK, "no replica is connected", "")
+	return checkup.OK("no replica is connected, and no Sentinel watches the server")
 }
 
-func (n *Node) timeouts(needs Needs) fencelock.Finding {
-	const id, fix = "timeouts", "ReadTimeout: 3 * time.Second"
+// IsInterruption reports whether err says that the server cannot serve a call for a while.
+func IsInterruption(err error) bool { return ServerText(err) != "" && !IsAnswer(err) }
+
+func (n *Node) timeouts(needs Needs) checkup.Answer {
+	const fix, cost = "ReadTimeout: 3 * time.Second", "; this applies to all commands of the client, so give the locks their own client if others need more time"
 	read, repeats, known := n.clientTimeouts()
 	switch {
 	case !known:
-		return finding(id, fencelock.LevelUnknown, "the client is wrapped, and does not tell its timeouts",
+		return checkup.Unknown("the client is wrapped, and does not tell its timeouts",
 			"look up that it has go-redis's default ReadTimeout and MaxRetries, or similar ones")
 	case read <= 0:
-		return finding(id, fencelock.LevelWarning, "the client has no ReadTimeout, so a request on a dead connection never ends", fix)
+		return checkup.Warning("the client has no ReadTimeout, so a request on a dead connection never ends", fix+cost)
 	case read < surelySentOnce:
-		return finding(id, fencelock.LevelWarning,
-			fmt.Sprintf("the client's ReadTimeout is %v, so it repeats requests that are only slow, and a copy can take a lock that nobody wants", read), fix)
+		return checkup.Warning(
+			fmt.Sprintf("the client's ReadTimeout is %v, so it repeats requests that are only slow, and a copy can take a lock that nobody wants", read), fix+cost)
 	case needs.RepeatLimit > 0 && repeats > needs.RepeatLimit:
-		return finding(id, fencelock.LevelWarning,
+		return checkup.Warning(
 			fmt.Sprintf("the client can repeat a request for %v, but the server recognises a late copy only for %v", repeats.Round(time.Second), needs.RepeatLimit),
-			fix+", MaxRetries: 3")
+			fix+", MaxRetries: 3"+cost)
 	}
-	return finding(id, fencelock.LevelOK, fmt.Sprintf("the client's ReadTimeout is %v", read), "")
+	return checkup.OK(fmt.Sprintf("the client's ReadTimeout is %v", read))
 }
 
 // clientTimeouts returns the client's ReadTimeout, and how long after a request it can send the last

@@ -25,7 +25,7 @@ func (n *Node) Masters(ctx context.Context) ([]Master, error) {
 		ForEachMaster(ctx context.Context, f func(context.Context, *redis.Client) error) error
 	})
 	if !ok {
-		return []Master{{node: n, client: n.client}}, nil
+		return []Master{n.whole()}, nil
 	}
 	var mu sync.Mutex
 	var masters []Master
@@ -83,13 +83,27 @@ func (m Master) fields(ctx context.Context, command ...any) (map[string]string, 
 	return fields, nil
 }
 
-// config returns the value of a setting, or "" if the server does not tell it.
-func (m Master) config(ctx context.Context, name string) (string, error) {
-	cmd := redis.NewMapStringStringCmd(ctx, "config", "get", name)
-	if err := m.process(ctx, cmd); err != nil {
-		return "", unlessRefused(err)
+// ownKey returns a key that begins with stem and belongs to m. It returns "" if there is none,
+// because stem has the hash tag of another master.
+func (m Master) ownKey(ctx context.Context, stem string) (string, error) {
+	if m.Addr == "" || !m.node.Cluster() {
+		return stem, nil
 	}
-	return cmd.Val()[name], nil
+	var key string
+	if err := m.node.await(ctx, func(ctx context.Context) error {
+		for _, number := range numberInSlot() {
+			candidate := stem + "{" + strconv.Itoa(number) + "}"
+			owner, err := m.node.cluster.MasterForKey(ctx, candidate)
+			if err != nil || owner.Options().Addr == m.Addr {
+				key = candidate
+				return err
+			}
+		}
+		return nil
+	}); err != nil {
+		return "", err
+	}
+	return key, nil
 }
 
 func unlessRefused(err error) error {

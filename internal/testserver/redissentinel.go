@@ -31,5 +31,8 @@ func RedisSentinel(tb testing.TB, primary *Redis) (addr string) {
 		tb.Fatalf("testserver: %v", err)
 	}
 	process.endWith(tb)
+	if !poll(startTime, func() bool { return primary.Do("PUBSUB", "NUMSUB", "__sentinel__:hello").([]any)[1] != int64(0) }) {
+		tb.Fatalf("testserver: the sentinel does not connect to %s", primary.Addr())
+	}
 	return sentinel.addr
 }

@@ -1,0 +1,109 @@
+package redis_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+var durableLines = []string{"appendonly yes", "appendfsync always"}
+
+func TestTheFixForASettingKeepsTheDataAndLasts(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		lines    []string
+		id, says string
+	}{
+		"a default Redis":  {nil, "persistence", "appendonly is off"},
+		"all three wrong":  {[]string{"appendfsync no", "no-appendfsync-on-rewrite yes"}, "persistence", "appendonly is off"},
+		"everysec":         {[]string{"appendonly yes"}, "persistence", "appendfsync is everysec"},
+		"during a rewrite": {append(durableLines, "no-appendfsync-on-rewrite yes"), "persistence", "no-appendfsync-on-rewrite is on"},
+		"allkeys":          {append(durableLines, "maxmemory 1gb", "maxmemory-policy allkeys-lru"), "eviction", "forgets locks and what the fence"},
+		"volatile":         {append(durableLines, "maxmemory 1gb", "maxmemory-policy volatile-ttl"), "eviction", "forgets locks;"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if testing.Short() && name != "a default Redis" && name != "allkeys" {
+				t.Skip("long: make test-long runs it")
+			}
+			t.Parallel()
+			s := testserver.StartRedisInUse(t, c.lines...)
+			s.Follow(checkFinds(t, dial(t, s.Addr()), "warning "+c.id).Require(t, c.id, warning, c.says, "client").Fix)
+			checkFinds(t, dial(t, s.Addr()))
+		})
+	}
+}
+
+func TestTheStepsOfThePageKeepTheDataAndTheFence(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/redis.md")
+	require.NoError(t, err)
+	steps := regexp.MustCompile(`(?s)## Persistence\n.*?\n(1\. .*?)\n\n`).FindSubmatch(page)
+	require.NotNil(t, steps)
+	s := testserver.StartRedisInUse(t)
+	fence := newFence(t, dial(t, s.Addr()))
+	require.NoError(t, fence.Set(long(t), "n", 2, "data", "new"))
+	s.Follow(string(steps[1]))
+	require.ErrorIs(t, fence.Set(long(t), "n", 1, "data", "old"), fencelock.ErrStale)
+	checkFinds(t, dial(t, s.Addr()))
+}
+
+func TestTheFixForAFullServerKeepsTheDataAndLasts(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedisInUse(t, durableLines...)
+	s.Do("SETRANGE", "large", "4000000", "x")
+	s.Do("CONFIG", "SET", "maxmemory", "2mb")
+	s.Do("CONFIG", "REWRITE")
+	s.Follow(checkFinds(t, dial(t, s.Addr()), "failure trial").Require(t, "trial", failure, "OOM").Fix)
+	checkFinds(t, dial(t, s.Addr()))
+}
+
+func TestTheFixForAMissingPrivilegeLastsAndOpensNoForeignKey(t *testing.T) {
+	t.Parallel()
+	const prefix = "my app*/" // an ACL cannot contain the space, and must not take the star for a pattern
+	for rules, want := range map[string][]string{
+		"-time":                          {"failure trial"},
+		"-set":                           {"failure trial"},
+		"-@write -@scripting":            {"failure trial"},
+		"resetkeys %R~foreign:*":         {"failure trial"},
+		"-info":                          {"unknown version", "unknown failover", "unknown persistence"},
+		"resetchannels -@pubsub +pubsub": {"warning wake-up"},
+	} {
+		t.Run(rules, func(t *testing.T) {
+			if testing.Short() && rules != "-set" {
+				t.Skip("long: make test-long runs it")
+			}
+			t.Parallel()
+			lines := slices.Clone(durableLines)
+			if rules == "-time" {
+				users := filepath.Join(t.TempDir(), "users.acl")
+				require.NoError(t, os.WriteFile(users, nil, 0o600))
+				lines = append(lines, "aclfile "+strconv.Quote(users))
+			}
+			s := testserver.StartRedisInUse(t, lines...)
+			s.Do(strings.Fields("ACL SETUSER app on >zqzq ~* &* +@all " + rules)...)
+			client := func() *goredis.Client {
+				return dial(t, s.Addr(), func(o *goredis.Options) { o.Username, o.Password = "app", "zqzq" })
+			}
+			mayWrite := func() bool { return client().Set(long(t), "my application/data", "x", 0).Err() == nil }
+			before := mayWrite()
+
+			findings := testlock.Check(t, open(t, client(), fencelock.Prefix(prefix)))
+			findings.RequireOnly(t, want...)
+			level, id, _ := strings.Cut(want[0], " ")
+			s.Follow(findings.Require(t, id, fencelock.Level(level)).Fix)
+			testlock.Check(t, open(t, client(), fencelock.Prefix(prefix))).RequireOnly(t)
+			require.Equal(t, before, mayWrite())
+		})
+	}
+}
