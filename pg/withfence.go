@@ -35,8 +35,8 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // write. So if you act on the absence of a row, note it in a variable and return nil, not pgx.ErrNoRows.
 //
 // fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
-// error. Nested transactions are fine. RESET ALL removes the idle timeout, and together with CLOSE ALL
-// it counts as the end of the transaction.
+// error. Nested transactions are fine. RESET ALL removes the idle timeout, and makes the commit
+// read the server's table of locks, which is slow on a busy server.
 //
 // The next holder has to wait for this transaction. So that a frozen process does not block it for
 // good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].

@@ -2,7 +2,11 @@ package pg_test
 
 import (
 	"context"
+	"encoding/hex"
 	"math"
+	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -122,6 +126,45 @@ func TestWithFenceWaitsNoLongerThanTheLockTimeout(t *testing.T) {
 	require.NoError(t, pg.WithFence(long(t), pool, "x", 1, show))
 	require.NoError(t, newFence(t, begin(t, pool)).Admit(long(t), "x", 1))
 	require.ErrorContains(t, pg.WithFence(long(t), pool, "x", 2, show), "another transaction has admitted a token")
+}
+
+// The server refuses FREEZE if the transaction has an open cursor, or keeps an earlier snapshot.
+func TestWithFenceCanCopyWithFreeze(t *testing.T) {
+	t.Parallel()
+	ctx, db := long(t), database(t)
+	pool := connect(t, db.URL())
+	_, err := pool.Exec(ctx, "CREATE TABLE prices (cents int)")
+	require.NoError(t, err)
+	for _, level := range []pgx.TxIsoLevel{pgx.ReadCommitted, pgx.Serializable} {
+		require.NoError(t, pg.WithFence(ctx, pool, "x", 1, func(tx pgx.Tx) error {
+			_, failure := tx.Exec(ctx, "TRUNCATE prices")
+			if failure == nil {
+				_, failure = tx.Conn().PgConn().CopyFrom(ctx, strings.NewReader("5\n"), "COPY prices FROM STDIN (FREEZE)")
+			}
+			return failure
+		}, pg.Isolation(level)), level)
+		require.Equal(t, []string{"5"}, db.Strings("SELECT cents FROM prices"))
+	}
+}
+
+func TestWithFenceLogsTheLineThatThePageQuotes(t *testing.T) {
+	t.Parallel()
+	if os.Getenv(testserver.PostgresEnv) != "" {
+		t.Skip("we cannot read the log of that server")
+	}
+	page, err := os.ReadFile("../docs/postgres.md")
+	require.NoError(t, err)
+	line := regexp.MustCompile(`ERROR: .*"`).FindString(string(page))
+	require.NotEmpty(t, line)
+	db := database(t)
+	pool, nothing := connect(t, db.URL()), func(pgx.Tx) error { return nil }
+	require.NoError(t, pg.WithFence(long(t), pool, "logged", 2, nothing))
+	require.ErrorIs(t, pg.WithFence(long(t), pool, "logged", 1, nothing), fencelock.ErrStale)
+	name := hex.EncodeToString([]byte("fencelock/logged"))
+	entry := regexp.MustCompile(regexp.QuoteMeta(line) + `\n.*STATEMENT: .*(\n\t.*)*` + name)
+	log, err := os.ReadFile(filepath.Join(db.Dir(), "postgres.log")) // all of it, because other tests write there, too
+	require.NoError(t, err)
+	require.True(t, entry.Match(log), "the log has the error, and the name in hex")
 }
 
 // cancelAtCommit ends a ctx at the last moment before pgx would send COMMIT.

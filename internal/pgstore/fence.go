@@ -16,12 +16,12 @@ import (
 // is shorter than ours, and is restored.
 //
 // For WithFence, it also limits the idle time of the transaction, so that the row is never locked
-// without that limit, and marks the transaction as admitted. These settings end with the transaction,
-// so they are safe behind a pooler. A client that is stopped while it receives a large result leaves
-// the session active, not idle; tcp_user_timeout ends that one.
+// without that limit. These settings end with the transaction, so they are safe behind a pooler. A
+// client that is stopped while it receives a large result leaves the session active, not idle;
+// tcp_user_timeout ends that one.
 //
 // $1 key, $2 label, $3 token, $4 whether it is a strict write, $5 our lock_timeout in milliseconds,
-// $6 the idle time in milliseconds, or 0 to leave it alone, $7 the mark, or empty to leave it alone
+// $6 the idle time in milliseconds, or 0 to leave it alone
 const admit Statement = `
 WITH own AS MATERIALIZED (
 	SELECT lock_timeout, set_config('lock_timeout', CASE
@@ -38,8 +38,7 @@ WITH own AS MATERIALIZED (
 SELECT top, pg_current_xact_id()::text, concat(
 	set_config('lock_timeout', lock_timeout, true),
 	CASE WHEN $6::bigint > 0 THEN set_config('idle_in_transaction_session_timeout', $6::bigint::text, true) END,
-	CASE WHEN $6::bigint > 0 THEN set_config('tcp_user_timeout', $6::bigint::text, true) END,
-	CASE WHEN top AND $7::text <> '' THEN set_config('fencelock.admitted', $7::text, true) END)
+	CASE WHEN $6::bigint > 0 THEN set_config('tcp_user_timeout', $6::bigint::text, true) END)
 FROM own LEFT JOIN admitted ON true`
 
 // leastAdmitted returns the least token that the fence would admit.
@@ -56,9 +55,7 @@ type Fence struct {
 	Prefix string
 	Strict bool
 
-	// For WithFence.
-	idle time.Duration // the limit for the transaction, and added to AdmitWait
-	mark string        // letters and digits that no other call has
+	idle time.Duration // for WithFence: the limit for the transaction, and added to AdmitWait
 }
 
 // AdmitWait is how long Admit waits for another transaction. The transaction of an earlier holder
@@ -87,7 +84,7 @@ func (f Fence) admit(ctx context.Context, name string, t fencelock.Token) (id st
 	wait, idle := f.limits()
 	var top *bool
 	err = QueryRow(ctx, f.Tx, f.Tables.SQL(admit),
-		[]any{Key(key), sqlkit.Label(key), int64(t), f.Strict, wait, idle, f.mark}, &top, &id, new(string))
+		[]any{Key(key), sqlkit.Label(key), int64(t), f.Strict, wait, idle}, &top, &id, new(string))
 	switch {
 	case err != nil:
 	case top == nil:

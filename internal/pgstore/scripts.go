@@ -13,38 +13,73 @@ import (
 // This file lets the fence of WithFence travel with BEGIN and COMMIT, for a client that can replace
 // these with scripts. That saves three of the eight round trips of a job.
 //
-//	clearMark; BEGIN; admit; requireMark; openCursor    the function    requireEither; COMMIT
+//	clearMark; BEGIN; limitIdle; limitWait; admission; requireMark
+//	the function
+//	requireEither; COMMIT
 //
-// A script has no parameters and no results. So admit gets its values as digits, and requireMark
-// answers with an error, after which the server skips the rest of the script.
+// A script has no parameters and no results. So the admission gets its values as digits, and
+// requireMark answers with an error, after which the server skips the rest of the script. The
+// server parses and plans a script in each call. These small statements cost it less than half of
+// what [admit] does.
+//
+// The ID of the transaction would show that the function has not begun another one, but a script
+// cannot tell it to us. So the transaction gets two marks that end with it:
+//
+//   - The first is the setting fencelock.admitted. RESET ALL removes it.
+//   - The second is a lock on the view pg_cursors, which nothing in the transaction can release.
+//     Any view would do that programs do not read. The table of the fences would not, because the
+//     function may use it again after COMMIT AND CHAIN. An open cursor would keep a snapshot.
 
-// requireMark fails unless admit has left the mark $1 in this transaction. A cast raises the error,
-// because a DO block would have to be compiled each time.
-const requireMark Statement = `
-SELECT (CASE WHEN current_setting('fencelock.admitted', true) = $1::text THEN '1' ELSE '` + unmarked + `' END)::int`
+const unmarked = "fencelock: the token is stale, or this is not its transaction"
 
-// openCursor is a second mark, because the function may run RESET ALL, which removes the first. The
-// cursor ends with the transaction. It does not replace the first mark, because of CLOSE ALL. The ID
-// of the transaction would survive both, but a script cannot tell it to us.
-const openCursor = `DECLARE fencelock_admitted NO SCROLL CURSOR FOR SELECT`
+// clearMark comes before BEGIN, which then takes over the implicit transaction of the script.
+// Pgpool-II judges a script by its first statement. If that were BEGIN, version 4.3 would miss the
+// write, and send the function's reads to a standby, outside the transaction.
+const clearMark = `SET LOCAL fencelock.admitted = '` + unmarked + `'`
 
-// hasEither is true if this transaction has the mark $1 or the cursor. Otherwise it is false or NULL.
-const hasEither Statement = `current_setting('fencelock.admitted', true) = $1::text
-	OR EXISTS (SELECT FROM pg_cursor() WHERE name = 'fencelock_admitted')`
+// limitIdle sets the two timeouts that [admit] explains to $1 milliseconds.
+const limitIdle Statement = `
+SET LOCAL idle_in_transaction_session_timeout = $1; SET LOCAL tcp_user_timeout = $1;`
+
+// limitWait saves lock_timeout, and sets it to $1 milliseconds unless it is shorter. It also takes
+// the second mark: the server locks the view but does not read it, so that needs no privilege.
+const limitWait Statement = `
+WITH mark AS (SELECT FROM pg_cursors)
+SELECT CASE WHEN nullif(set_config('fencelock.lock_timeout', current_setting('lock_timeout'), true), '0')::interval <= '$1 ms'
+	THEN NULL ELSE set_config('lock_timeout', '$1', true) END;`
+
+// admitPlain and admitStrict have the rules of [admit]. They set the first mark only if the server
+// has written the row, so a trigger that suppresses the row refuses the token.
+//
+// $1 key and $2 label, both in hex, $3 token
+const (
+	admitPlain = insertFence + `'0')
+ON CONFLICT (key) DO UPDATE SET claimed = $3 WHERE f.claimed <= $3` + setMark
+	admitStrict = insertFence + `$3)
+ON CONFLICT (key) DO UPDATE SET claimed = $3, written = $3 WHERE f.claimed <= $3 AND f.written < $3` + setMark
+
+	insertFence Statement = `
+INSERT INTO fencelock_fences AS f (key, name, claimed, written)
+VALUES (E'\\x$1', convert_from(E'\\x$2', 'UTF8'), $3, `
+	setMark Statement = `
+RETURNING set_config('fencelock.admitted', '1', true);`
+)
+
+// requireMark fails if the first mark still has the text of clearMark, and restores lock_timeout.
+// A cast raises the error, because a role may lack the privilege for a DO block.
+const requireMark = `
+SELECT current_setting('fencelock.admitted')::int, set_config('lock_timeout', current_setting('fencelock.lock_timeout'), true)`
+
+// hasEither is true if this transaction has one of the marks. Otherwise it is false or NULL.
+// pg_lock_status copies the server's whole table of locks, so it runs only if the first mark is gone.
+const hasEither Statement = `current_setting('fencelock.admitted', true) = '1'
+	OR EXISTS (SELECT FROM pg_lock_status() WHERE relation = 'pg_cursors'::regclass AND pid = pg_backend_pid())`
 
 // requireEither fails like requireMark unless hasEither is true.
-const requireEither = `
-SELECT (CASE WHEN ` + hasEither + ` THEN '1' ELSE '` + unmarked + `' END)::int`
+const requireEither = `SELECT (CASE WHEN ` + hasEither + ` THEN '1' ELSE '` + unmarked + `' END)::int`
 
 // readEither returns whether requireEither would pass.
 const readEither = `SELECT (` + hasEither + `) IS TRUE`
-
-// clearMark comes before BEGIN, which then takes over the implicit transaction of the script. It is
-// there for Pgpool-II, which judges a script by its first statement. If that were BEGIN, version 4.3
-// would miss the write, and send the function's reads to a standby, outside the transaction.
-const clearMark = `SET LOCAL fencelock.admitted = ''`
-
-const unmarked = "fencelock: the token is stale, or this is not its transaction"
 
 // isUnmarked reports whether err is that of requireMark or requireEither.
 func isUnmarked(err error) bool {
@@ -55,23 +90,25 @@ func isUnmarked(err error) bool {
 // Scripts returns what to send instead of BEGIN and COMMIT. level is an isolation level in SQL, or
 // empty.
 func (f FencedTx) Scripts(level string) (begin, commit string) {
-	begin = clearMark + "; BEGIN"
 	if level != "" {
-		begin += " ISOLATION LEVEL " + level
+		level = " ISOLATION LEVEL " + level
 	}
-	key, mark := f.fence.Prefix+f.name, "'"+f.fence.mark+"'"
+	begin = clearMark + "; BEGIN" + level + ";"
 	wait, idle := f.fence.limits()
-	admission := inline(admit,
-		"decode('"+HexKey(key)+"', 'hex')",
-		"convert_from(decode('"+hex.EncodeToString([]byte(sqlkit.Label(key)))+"', 'hex'), 'UTF8')",
-		strconv.FormatInt(int64(f.token), 10), strconv.FormatBool(f.fence.Strict),
-		strconv.FormatInt(wait, 10), strconv.FormatInt(idle, 10), mark)
+	if idle > 0 {
+		begin += inline(limitIdle, strconv.FormatInt(idle, 10))
+	}
+	admission, key := admitPlain, f.fence.Prefix+f.name
+	if f.fence.Strict {
+		admission = admitStrict
+	}
 	// The names of the tables come last, because they may contain a $.
-	begin += ";" + f.fence.Tables.names.Replace(admission) + ";" + inline(requireMark, mark) + "; " + openCursor
-	return begin, inline(requireEither, mark) + "; COMMIT"
+	insert := f.fence.Tables.names.Replace(inline(admission,
+		HexKey(key), hex.EncodeToString([]byte(sqlkit.Label(key))), strconv.FormatInt(int64(f.token), 10)))
+	return begin + inline(limitWait, strconv.FormatInt(wait, 10)) + insert + requireMark, string(requireEither + "; COMMIT")
 }
 
-// inline replaces the parameters $1 to $9 of a statement with expressions.
+// inline replaces the parameters $1 to $9 of a statement with values.
 func inline(s Statement, values ...string) string {
 	var text strings.Builder
 	text.Grow(2 * len(s))
@@ -117,7 +154,7 @@ func (f FencedTx) RunScripted(ctx context.Context, tx ScriptedTx, fn func() erro
 	// If the transaction may be over, we ask first. Once COMMIT is sent, a connection that has ended
 	// means an unknown outcome. Without an idle time of ours, the server may have any.
 	if !tx.IsReady() || time.Since(f.began) >= f.fence.idle/2 {
-		if err := f.checkSame(ctx, tx, readEither, f.fence.mark); err != nil {
+		if err := f.checkSame(ctx, tx, readEither); err != nil {
 			return err
 		}
 	}

@@ -2,7 +2,6 @@ package pgstore
 
 import (
 	"context"
-	"crypto/rand"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -96,7 +95,7 @@ func NewFencedTx(function, name string, token fencelock.Token, opts []fencelock.
 	if err != nil {
 		return FencedTx{}, fmt.Errorf("fencelock: %s: %w", function, err)
 	}
-	fence := Fence{Tables: tables, Prefix: set.Prefix, Strict: set.Own(strictKey) != nil, idle: idle, mark: rand.Text()}
+	fence := Fence{Tables: tables, Prefix: set.Prefix, Strict: set.Own(strictKey) != nil, idle: idle}
 	return FencedTx{Options: set, fence: fence, name: name, token: token, began: time.Now()}, nil
 }
 
@@ -137,12 +136,12 @@ func (f FencedTx) call(ctx context.Context, tx Tx, fn func() error) error {
 	return f.idledOut(err)
 }
 
-// checkSame makes sure that tx is still the transaction that was admitted, which question tells
-// from the value. It also finds one that has failed or timed out. If we left that to COMMIT, we could
-// not tell it from a lost reply with every client.
-func (f FencedTx) checkSame(ctx context.Context, tx Tx, question Statement, value string) error {
+// checkSame makes sure that tx is still the transaction that was admitted, which question tells.
+// It also finds one that has failed or timed out. If we left that to COMMIT, we could not tell it
+// from a lost reply with every client.
+func (f FencedTx) checkSame(ctx context.Context, tx Tx, question Statement, args ...any) error {
 	var same bool
-	err := QueryRow(ctx, tx, string(question), []any{value}, &same)
+	err := QueryRow(ctx, tx, string(question), args, &same)
 	switch {
 	case err == nil && same:
 		return nil

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -13,7 +14,8 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-// This file tests that WithFence does not mistake what is harmless for a failure.
+// This file tests how WithFence recognises its transaction, and that the function pays nothing
+// for that.
 
 func statements(all ...string) func(Query) error {
 	return func(q Query) error {
@@ -43,6 +45,90 @@ func (c Client) aResetDoesNotEndTheTransaction(t *testing.T, db *testserver.Post
 			}
 		}
 	})
+}
+
+// The function may remove the first mark, and whatever else could lead to the table of the fences.
+// The transaction after COMMIT AND CHAIN may use that table in every way.
+func (c Client) onlyTheAdmittedTransactionCommits(t *testing.T, db *testserver.Postgres) {
+	// Roles belong to the whole server, and every server has this one. It has no privilege here.
+	const changeRole = "SET LOCAL ROLE pg_database_owner"
+	db.Exec("REVOKE ALL ON SCHEMA public FROM PUBLIC, pg_database_owner; GRANT ALL ON SCHEMA public TO " + user(t, db))
+	with, other := c.open(t, db.URL()), c.open(t, db.URL())
+	for _, idle := range []time.Duration{time.Hour, 0} {
+		for i, then := range [][]string{
+			{changeRole},
+			{"RESET ALL", "CLOSE ALL"},
+			{"RESET ALL", "SET LOCAL search_path = ''", changeRole},
+			{"DELETE FROM fencelock_fences WHERE name = 'fencelock/x'", "RESET ALL"},
+			{"INSERT INTO fencelock_fences VALUES (uuid_send(gen_random_uuid()), '', 1, 0)", "RESET ALL"},
+			{"SELECT name FROM fencelock_fences WHERE name = 'fencelock/x' FOR UPDATE", "RESET ALL"},
+			{"SAVEPOINT s", "RESET ALL", "ROLLBACK TO s"},
+			{"RESET ALL", "SAVEPOINT s", "ROLLBACK TO s"},
+		} {
+			entry := fmt.Sprint(idle, " ", i)
+			insert := "INSERT INTO log VALUES ('" + entry + "')"
+			// The marks of another session must not count.
+			require.NoError(t, other(t.Context(), "other", 1, func(Query) error {
+				err := with(t.Context(), "x", 1, statements(append([]string{"COMMIT AND CHAIN", insert}, then...)...), pg.IdleTimeout(idle))
+				require.ErrorContains(t, err, "has ended the transaction", then)
+				return nil
+			}, pg.IdleTimeout(0)))
+			require.NotContains(t, entries(db), entry)
+
+			require.NoError(t, with(t.Context(), "x", 1, statements(append([]string{insert}, then...)...), pg.IdleTimeout(idle)), then)
+			require.Contains(t, entries(db), entry)
+		}
+	}
+}
+
+func user(t *testing.T, db *testserver.Postgres) string {
+	config, err := pgx.ParseConfig(db.URL())
+	require.NoError(t, err)
+	return pgx.Identifier{config.User}.Sanitize()
+}
+
+func (c Client) aRestrictedRoleCommits(t *testing.T, db *testserver.Postgres) {
+	if db.Strings("SHOW is_superuser")[0] != "on" {
+		t.Skip("only a superuser can change the privileges of the catalog")
+	}
+	db.Exec(`REVOKE ALL ON ALL TABLES IN SCHEMA pg_catalog FROM PUBLIC;
+		REVOKE ALL ON LANGUAGE plpgsql FROM PUBLIC;
+		REVOKE ALL ON FUNCTION pg_advisory_xact_lock_shared(bigint), pg_advisory_xact_lock_shared(int, int) FROM PUBLIC;
+		ALTER TABLE fencelock_fences OWNER TO CURRENT_USER;
+		GRANT SELECT, INSERT, UPDATE (claimed, written) ON fencelock_fences TO ` + user(t, db))
+	with := c.open(t, db.URL())
+	require.NoError(t, with(t.Context(), "x", 1, write("plain")))
+	require.NoError(t, with(t.Context(), "x", 2, statements("RESET ALL", "INSERT INTO log VALUES ('reset')"), pg.Strict()))
+	require.Equal(t, []string{"plain", "reset"}, entries(db))
+}
+
+// CREATE INDEX CONCURRENTLY waits for every transaction of the database that has an older snapshot.
+func (c Client) anIndexIsBuiltMeanwhile(t *testing.T, db *testserver.Postgres) {
+	db.Exec("CREATE TABLE unrelated (n int)")
+	require.NoError(t, c.open(t, db.URL())(t.Context(), "x", 1, func(q Query) error {
+		if err := write("fenced")(q); err != nil {
+			return err
+		}
+		_, err := db.Try("CREATE INDEX CONCURRENTLY ON unrelated (n)")
+		return err
+	}, pg.IdleTimeout(0)))
+}
+
+// A trigger or a policy can make the server skip the write of the fence without an error.
+func (c Client) aSuppressedRowAdmitsNothing(t *testing.T, db *testserver.Postgres) {
+	with := c.open(t, db.URL())
+	require.NoError(t, with(t.Context(), "old", 1, statements()))
+	// Not even a mark that the session has from elsewhere may count.
+	require.NoError(t, with(t.Context(), "old", 1, statements("SET fencelock.admitted = '1'")))
+	db.Exec("CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
+	for event, names := range map[string][]string{"INSERT": {"old", "new"}, "UPDATE": {"old"}} {
+		db.Exec("CREATE OR REPLACE TRIGGER skip BEFORE " + event + " ON fencelock_fences FOR EACH ROW EXECUTE FUNCTION skip()")
+		for _, name := range names {
+			for _, opts := range [][]fencelock.Option{nil, {pg.Strict()}, {pg.IdleTimeout(0)}} {
+				require.Error(t, with(t.Context(), name, 2, func(Query) error { panic("called without an admission") }, opts...))
+			}
+		}
+	}
 }
 
 // A holder is often stale because its process or its network is slow.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"runtime"
 	"testing"
 	"time"
 
@@ -92,6 +93,11 @@ func RunWithFence(t *testing.T, c Client) {
 		"AnIdleTransactionIsReportedAsSuch":          c.anIdleTransactionIsReportedAsSuch,
 		"AResetDoesNotEndTheTransaction":             c.aResetDoesNotEndTheTransaction,
 		"AStaleTokenIsNamedAfterASlowRollback":       c.aStaleTokenIsNamedAfterASlowRollback,
+		"OnlyTheAdmittedTransactionCommits":          c.onlyTheAdmittedTransactionCommits,
+		"ARestrictedRoleCommits":                     c.aRestrictedRoleCommits,
+		"AnIndexIsBuiltMeanwhile":                    c.anIndexIsBuiltMeanwhile,
+		"ASuppressedRowAdmitsNothing":                c.aSuppressedRowAdmitsNothing,
+		"TheSettingsOfTheSessionApply":               c.theSettingsOfTheSessionApply,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -176,6 +182,25 @@ func (c Client) optionsApplyToOneTransaction(t *testing.T, db *testserver.Postgr
 			return own(ctx, name, token, func(Query) error { return nil })
 		})
 	})
+}
+
+func (c Client) theSettingsOfTheSessionApply(t *testing.T, db *testserver.Postgres) {
+	with := c.open(t, db.URL())
+	show := func(opts ...fencelock.Option) (values string) {
+		require.NoError(t, with(t.Context(), "x", 1, func(q Query) (err error) {
+			values, err = q(`SELECT concat_ws(' ', current_setting('lock_timeout'),
+				current_setting('idle_in_transaction_session_timeout'), current_setting('tcp_user_timeout'))`)
+			return err
+		}, opts...))
+		return values
+	}
+	require.NoError(t, with(t.Context(), "x", 1, statements("SET lock_timeout = '1h'",
+		"SET idle_in_transaction_session_timeout = '2h'", "SET tcp_user_timeout = 7000", "SET standard_conforming_strings = off")))
+	if runtime.GOOS == "linux" { // elsewhere, the server has no tcp_user_timeout
+		require.Equal(t, "1h 10s 10000", show())
+		require.Equal(t, "1h 2h 7000", show(pg.IdleTimeout(0)))
+	}
+	require.Equal(t, []string{"t"}, db.Strings("SELECT key = sha256('fencelock/x') FROM fencelock_fences"))
 }
 
 func cutProxy(t testing.TB, db *testserver.Postgres) *testserver.Proxy {
