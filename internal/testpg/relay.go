@@ -5,13 +5,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"io"
-	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
-	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 // fault is what a relay does to a request.
@@ -29,49 +29,23 @@ const (
 // client sends before it waits for a reply, so it costs one round trip. The pings of pools pass
 // unseen.
 type relay struct {
-	listener net.Listener
-	target   string
+	proxy *testserver.Proxy
 
 	mu       sync.Mutex
 	requests [][]byte
 	decide   func(n int, request []byte) fault // may be nil; n counts from 1
-	conns    []net.Conn
-	closed   bool
 }
 
 func newRelay(t testing.TB, target string) *relay {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	r := &relay{listener: listener, target: target}
-	var running sync.WaitGroup
-	running.Go(func() {
-		for {
-			client, failure := listener.Accept()
-			if failure != nil {
-				return
-			}
-			running.Go(func() { r.serve(client) })
-		}
-	})
-	t.Cleanup(func() {
-		r.close()
-		running.Wait()
-	})
+	r := &relay{}
+	r.proxy = testserver.NewFilteringProxy(t, target, readMessage, r.newFilter)
 	return r
 }
 
-func (r *relay) addr() string { return r.listener.Addr().String() }
+func (r *relay) addr() string { return r.proxy.Addr() }
 
 // close ends all connections, also those that have fallen silent.
-func (r *relay) close() {
-	_ = r.listener.Close()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.closed = true
-	for _, c := range r.conns {
-		_ = c.Close()
-	}
-}
+func (r *relay) close() { r.proxy.Close() }
 
 // reset returns the requests since the last call, and lets decide choose the faults of the next ones.
 func (r *relay) reset(decide func(n int, request []byte) fault) (requests [][]byte) {
@@ -104,81 +78,64 @@ func (r *relay) faultOf(request []byte) fault {
 	return r.decide(len(r.requests), request)
 }
 
-func (r *relay) serve(client net.Conn) {
-	server, err := net.Dial("tcp", r.target)
-	if err != nil {
-		_ = client.Close()
-		return
-	}
-	r.mu.Lock()
-	r.conns = append(r.conns, client, server)
-	if r.closed {
-		_ = client.Close()
-	}
-	r.mu.Unlock()
-	var state atomic.Value // the fault that concerns the replies
-	state.Store(passed)
-	end := func() {
-		if state.Load() != swallowed {
-			_, _ = client.Close(), server.Close()
-		}
-	}
-	var replies sync.WaitGroup
-	defer replies.Wait()
-	defer end()
-	replies.Go(func() {
-		defer end()
-		for from := bufio.NewReader(server); ; {
-			message, failure := readMessage(from, 1)
-			if failure != nil || state.Load() == lostReply && message[0] == 'Z' {
-				return
-			}
-			if state.Load() == passed {
-				_, _ = client.Write(message)
-			}
-		}
-	})
+// refusal is what the server gets in place of a request that is refused.
+var refusal, _ = (&pgproto3.Query{String: "DO $$ BEGIN RAISE disk_full; END $$"}).Encode(nil)
 
-	from := bufio.NewReader(client)
-	request, err := readMessage(from, 0) // the first message has no type
-	for err == nil {
-		_, _ = server.Write(request)
-		if request, err = readRequest(from); err != nil {
-			return
+// newFilter collects the messages of each request, and then applies its fault.
+func (r *relay) newFilter(link testserver.ProxyLink) testserver.Filter {
+	const (
+		readyForQuery = 'Z'
+		endOfRequest  = "QSXp" // Query, Sync, Terminate, or a password
+	)
+	var collected []byte
+	var losesReply atomic.Bool
+	return func(dir testserver.Direction, message []byte) []byte {
+		if dir == testserver.ToClient {
+			if !losesReply.Load() {
+				return message
+			}
+			if message[0] == readyForQuery {
+				link.Cut()
+			}
+			return nil
 		}
-		switch f := r.faultOf(request); f {
+		if message[0] == untyped {
+			return message
+		}
+		if collected = append(collected, message...); !bytes.ContainsAny(message[:1], endOfRequest) {
+			return nil
+		}
+		request := collected
+		collected = nil
+		switch r.faultOf(request) {
 		case lostRequest:
-			return
+			link.Cut()
+			return nil
 		case swallowed:
-			state.Store(f)
-			return
+			link.Silence()
+			return nil
 		case lostReply:
-			state.Store(f)
+			losesReply.Store(true)
 		case refused:
-			request, err = (&pgproto3.Query{String: "DO $$ BEGIN RAISE disk_full; END $$"}).Encode(nil)
+			return refusal
 		}
+		return request
 	}
 }
 
-// readRequest reads up to a message Query, Sync or Terminate, or a password.
-func readRequest(from io.Reader) (request []byte, err error) {
-	for {
-		message, failure := readMessage(from, 1)
-		if failure != nil {
-			return nil, failure
-		}
-		if request = append(request, message...); bytes.ContainsAny(message[:1], "QSXp") {
-			return request, nil
-		}
-	}
-}
+// untyped is the first byte of a connection's first message, which begins with its length.
+const untyped = 0
 
-func readMessage(from io.Reader, typeBytes int) ([]byte, error) {
-	head := make([]byte, typeBytes+4)
-	if _, err := io.ReadFull(from, head); err != nil {
+func readMessage(from *bufio.Reader) ([]byte, error) {
+	head, err := from.Peek(5)
+	if err != nil {
 		return nil, err
 	}
-	message := make([]byte, typeBytes+int(binary.BigEndian.Uint32(head[typeBytes:])))
-	_, err := io.ReadFull(from, message[copy(message, head):])
+	size := 1 + binary.BigEndian.Uint32(head[1:])
+	if head[0] == untyped {
+		size = binary.BigEndian.Uint32(head)
+	}
+	message := make([]byte, size)
+	_, err = io.ReadFull(from, message)
 	return message, err
 }

@@ -28,6 +28,8 @@ type Proxy struct {
 	split splitter
 	tap   tap
 
+	newFilter func(ProxyLink) Filter // may be nil; under mu
+
 	wg sync.WaitGroup // the accept loop and all goroutines of connections
 
 	mu      sync.Mutex
@@ -203,6 +205,9 @@ func (p *Proxy) connect(l net.Listener, client net.Conn) {
 		return
 	}
 	c := &proxyConn{p: p, target: p.target, done: make(chan struct{})}
+	if p.newFilter != nil {
+		c.filter = p.newFilter(ProxyLink{c})
+	}
 	p.conns[c] = true
 	p.wg.Add(1)
 	go c.run(client)

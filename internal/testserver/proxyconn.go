@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -13,6 +14,8 @@ type proxyConn struct {
 	p      *Proxy
 	target string
 	done   chan struct{} // closed with the connection
+	filter Filter        // may be nil
+	silent atomic.Bool   // nothing passes any more
 
 	mu    sync.Mutex
 	ended bool
@@ -99,7 +102,7 @@ func (c *proxyConn) pump(dir Direction, from, to net.Conn) {
 	})
 	defer reader.Wait()
 	for m := range queue {
-		if !c.wait(dir, m.due) {
+		if !c.wait(dir, m.due) || c.silent.Load() {
 			continue
 		}
 		if m.data == nil {
@@ -108,6 +111,11 @@ func (c *proxyConn) pump(dir Direction, from, to net.Conn) {
 		}
 		if c.p.tap != nil && !c.p.tap(c, dir, m.data) {
 			continue
+		}
+		if c.filter != nil {
+			if m.data = c.filter(dir, m.data); len(m.data) == 0 {
+				continue
+			}
 		}
 		if _, err := to.Write(m.data); err != nil {
 			c.close()
