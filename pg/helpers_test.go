@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
@@ -94,17 +93,9 @@ var (
 	acquire = testlock.Acquire
 	release = testlock.Release
 	cycle   = testlock.Cycle
-)
 
-// eventually waits until f returns true. The pauses grow, because most conditions cost the server a
-// process.
-func eventually(t testing.TB, f func() bool, what string) {
-	t.Helper()
-	ctx, pauses := long(t), backoff.Backoff{Min: 5 * time.Millisecond, Max: 100 * time.Millisecond}
-	for !f() {
-		require.NoError(t, pauses.Sleep(ctx), what)
-	}
-}
+	eventually = testlock.Eventually
+)
 
 // rounds is how often a test repeats its steps: n times, or a quarter of that with -short.
 func rounds(n int) int {

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mysql"
 	"github.com/fencelock/fencelock/pg"
@@ -59,9 +60,9 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, err)
 	added := make(chan error, 1)
 	go func() { added <- addToInvoice(ctx, pool, "b", 1) }()
-	await(t, func() bool {
+	testlock.Eventually(t, func() bool {
 		return len(db.Strings("SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")) == 1
-	})
+	}, "the second transaction waits")
 	require.NoError(t, tx.Commit(ctx))
 	require.NoError(t, <-added)
 	require.Equal(t, []string{"101|t"}, db.Strings("SELECT total, version > 0 FROM invoices WHERE id = 'b'"), "it has read what was written before")
@@ -145,9 +146,7 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, err)
 	added := make(chan error, 1)
 	go func() { added <- addToInvoiceMySQL(ctx, db, "b", 1) }()
-	await(t, func() bool {
-		return server.Strings("SELECT count(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'")[0] == "1"
-	})
+	testlock.Eventually(t, func() bool { return server.Count("Innodb_row_lock_current_waits") > 0 }, "the second transaction waits")
 	require.NoError(t, tx.Commit())
 	require.NoError(t, <-added)
 	require.Equal(t, []string{"101|1"}, server.Strings("SELECT total, version > 0 FROM invoices WHERE id = 'b'"), "it has read what was written before")
@@ -197,9 +196,3 @@ func TestATokenInTheRowOnMySQL(t *testing.T) {
 
 // later is a token above those of the next hour.
 func later() fencelock.Token { return fencelock.Token(time.Now().Add(time.Hour).UnixMicro()) }
-
-func await(t *testing.T, done func() bool) {
-	t.Helper()
-	// MariaDB updates innodb_trx only if nobody has read it for 100 ms.
-	require.Eventually(t, done, time.Minute, 200*time.Millisecond)
-}
