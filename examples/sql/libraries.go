@@ -11,6 +11,14 @@ import (
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
+func newSQLLocker(ctx context.Context, db *sql.DB) (*pgsql.Locker, error) {
+	schema := pgsql.Schema("public") // saves a round trip in each acquisition
+	if err := pgsql.Migrate(ctx, db, schema); err != nil {
+		return nil, err
+	}
+	return pgsql.NewLease(db, schema)
+}
+
 func withGORM(ctx context.Context, db *gorm.DB, name string, token fencelock.Token, fn func(*gorm.DB) error) error {
 	pool, err := db.DB()
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
 type invoice struct {
@@ -28,8 +28,9 @@ func TestTheRecipesWriteInTheFencedTransaction(t *testing.T) {
 	require.NoError(t, err)
 	pool, err := orm.DB()
 	require.NoError(t, err)
-	defer pool.Close()
-	require.NoError(t, pgsql.Migrate(ctx, pool))
+	t.Cleanup(func() { _ = pool.Close() }) // after the Locker
+	locker, err := newSQLLocker(ctx, pool)
+	testlock.Cycle(t, testlock.Open(t, locker, err), "a")
 	require.NoError(t, orm.AutoMigrate(&invoice{}))
 	db := sqlx.NewDb(pool, "pgx")
 

@@ -39,7 +39,7 @@ func TestThePageShowsCodeThatCompiles(t *testing.T) {
 			require.Contains(t, code, block, "copy the function of examples/sql to docs/sql.md")
 		}
 	}
-	for _, name := range []string{"payInvoice", "findTotal", "withGORM", "withSqlx"} {
+	for _, name := range []string{"payInvoice", "findTotal", "newSQLLocker", "withGORM", "withSqlx"} {
 		require.Contains(t, strings.Join(shown, "\n"), "func "+name+"(")
 	}
 }

@@ -2,12 +2,13 @@
 // It shares the pool that you already have, also that of GORM, sqlx, ent or bun. It imports no driver,
 // and is tested with pgx's stdlib and with lib/pq.
 //
-//	err = pgsql.Migrate(ctx, db) // creates the tables
+//	schema := pgsql.Schema("public")     // saves a round trip in each acquisition
+//	err = pgsql.Migrate(ctx, db, schema) // creates the tables
 //	...
-//	locker, err := pgsql.NewLease(db)
+//	locker, err := pgsql.NewLease(db, schema)
 //	...
 //	err = fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) error {
-//		return pgsql.WithFence(ctx, db, id, token, func(tx *sql.Tx) error { ... })
+//		return pgsql.WithFence(ctx, db, id, token, func(tx *sql.Tx) error { ... }, schema)
 //	})
 //
 // The tables and statements are those of package pg. So the leases of the two packages exclude each
