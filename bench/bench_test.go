@@ -53,12 +53,27 @@ func TestGoalsFindWhatTheyAreAgainst(t *testing.T) {
 		{Workload: "new-remote", Who: byHand, kind: "pg", peer: true, Locks: 200},
 	})
 	want := []ratio{
-		{"new", "fencelock/pg.NewLease", "its own solo", "locks/s", 0.5, 0.85, 0},
-		{"solo", "fencelock/redis", "redislock", "locks/s", 0.9, 0.75, 0},
-		{"new-remote", "fencelock/redis", "redsync", "locks/s", 0.5, 0.9, 0},
+		{"new", "fencelock/pg.NewLease", "its own solo", "locks/s", 0.5, 0.85, 0, 50, 100},
+		{"solo", "fencelock/redis", "redislock", "locks/s", 0.9, 0.75, 0, 90, 100},
+		{"new-remote", "fencelock/redis", "redislock", "locks/s", 0.8, 0, 0, 40, 50},
+		{"new-remote", "fencelock/redis", "redsync", "locks/s", 0.5, 0.9, 0, 40, 80},
 	}
 	if !slices.Equal(got, want) || got[0].met() || !got[1].met() {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// The page shows both figures, so a reader can compute the ratio.
+func TestARatioIsThatOfTheMedians(t *testing.T) {
+	rounds := func(who string, rates ...float64) row {
+		var all []row
+		for _, rate := range rates {
+			all = append(all, row{Workload: "solo", Who: who, Locks: rate})
+		}
+		return median(all)
+	}
+	if got := compare([]row{rounds("fencelock/redis", 1, 2, 9), rounds("redislock", 4, 8, 1)}); len(got) != 1 || got[0].Ratio != 0.5 {
+		t.Errorf("got %+v, want 2 / 4", got)
 	}
 }
 

@@ -21,6 +21,8 @@ type contender struct {
 	open func(addrs []string) (locker, error)
 	// store opens the data of its job. Without one, it takes no part in jobs.
 	store func(addrs []string) (store, error)
+	// onlyJobs: it differs from another contender only in a job.
+	onlyJobs bool
 }
 
 // locker is what a process needs one of.

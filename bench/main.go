@@ -128,18 +128,18 @@ func names() (names []string) {
 func field(all []contender, w workload) []contender {
 	return slices.DeleteFunc(all, func(c contender) bool {
 		return len(w.who) > 0 && !slices.Contains(w.who, c.who) || w.contended() && c.floor || w.job && c.store == nil ||
-			len(w.kinds) > 0 && !slices.Contains(w.kinds, c.kind)
+			!w.job && c.onlyJobs || len(w.kinds) > 0 && !slices.Contains(w.kinds, c.kind)
 	})
 }
 
 func printRows(out io.Writer, w workload, rows []row) {
-	_, _ = fmt.Fprintf(out, "\n%s: %s\n%-34s %10s %9s %9s %9s %9s %9s %7s %7s %9s %6s\n", w.name, w.what,
+	_, _ = fmt.Fprintf(out, "\n%s: %s\n%-42s %10s %9s %9s %9s %9s %9s %7s %7s %9s %6s\n", w.name, w.what,
 		"", "locks/s", "p50 ms", "p95 ms", "p99 ms", "max ms", "time-outs", "cmds", "cpu us", "server us", "fair")
 	slices.SortStableFunc(rows, func(a, b row) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(b.Locks, a.Locks))
 	})
 	for _, r := range rows {
-		_, _ = fmt.Fprintf(out, "%-34s %10.0f %9.2f %9.2f %9.2f %9.2f %9d %7.1f %7.0f %9.0f %6.2f", r.Who, r.Locks,
+		_, _ = fmt.Fprintf(out, "%-42s %10.0f %9.2f %9.2f %9.2f %9.2f %9d %7.1f %7.0f %9.0f %6.2f", r.Who, r.Locks,
 			r.P50/1000, r.P95/1000, r.P99/1000, r.Max/1000, r.Timeouts, r.Commands, r.Spent, r.Server, r.Unfair)
 		if r.Extra != "" {
 			fmt.Fprintf(out, "  %s", r.Extra)
@@ -149,7 +149,7 @@ func printRows(out io.Writer, w workload, rows []row) {
 }
 
 func printRatios(out io.Writer, ratios []ratio) {
-	_, _ = fmt.Fprintf(out, "\n%-90s %9s %9s\n", "", "measured", "wanted")
+	_, _ = fmt.Fprintf(out, "\n%-100s %24s %9s\n", "", "measured", "wanted")
 	for _, r := range ratios {
 		what, verdict := fmt.Sprintf("%s: %s, %s", r.Workload, r.Ours, r.Figure), ""
 		if r.Peer != "" {
@@ -158,6 +158,7 @@ func printRatios(out io.Writer, ratios []ratio) {
 		if !r.met() {
 			verdict = "  MISSED"
 		}
-		_, _ = fmt.Fprintf(out, "%-90s %9.2f %9s%s\n", what, r.Ratio, r.wanted(), verdict)
+		measured := fmt.Sprintf("%.0f / %.0f = %.2f", r.OurFigure, r.PeerFigure, r.Ratio)
+		_, _ = fmt.Fprintf(out, "%-100s %24s %9s%s\n", what, measured, r.wanted(), verdict)
 	}
 }

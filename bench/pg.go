@@ -27,11 +27,14 @@ func init() {
 		}
 		return server{hosts: []string{s.Addr()}, address: s.Via, size: size}
 	}
+	schema := pgsql.Schema("public")
 	register(
 		contender{who: "fencelock/pg.NewAdvisory", kind: "pg", open: ourPG(pg.NewAdvisory), store: openPgxStore},
 		contender{who: "fencelock/pg.NewRow", kind: "pg", open: ourPG(pg.NewRow)},
 		contender{who: "fencelock/pg.NewLease", kind: "pg", open: ourPG(pg.NewLease), store: openPgxStore},
-		contender{who: "fencelock/pgsql.NewLease", kind: "pg", open: ourPgsql, store: openPgsqlStore},
+		contender{who: "fencelock/pgsql.NewLease", kind: "pg", open: ourPgsql(), store: openPgsqlStore()},
+		contender{who: "fencelock/pg.NewLease" + inRow, kind: "pg", open: ourPG(pg.NewLease), store: openPgxRowStore, onlyJobs: true},
+		contender{who: "fencelock/pgsql.NewLease" + withSchema, kind: "pg", open: ourPgsql(schema), store: openPgsqlStore(schema), onlyJobs: true},
 		contender{who: "pg session advisory lock", kind: "pg", peer: true, open: openAdvisory, store: openPgxStore},
 		contender{who: pgTableName, kind: "pg", peer: true, open: openPGTable, store: openPgxStore},
 	)
@@ -76,16 +79,18 @@ func openPgsql(addrs []string) (*sql.DB, error) {
 	return db, nil
 }
 
-func ourPgsql(addrs []string) (locker, error) {
-	db, err := openPgsql(addrs)
-	if err != nil {
-		return nil, err
+func ourPgsql(opts ...fencelock.Option) func([]string) (locker, error) {
+	return func(addrs []string) (locker, error) {
+		db, err := openPgsql(addrs)
+		if err != nil {
+			return nil, err
+		}
+		if err = pgsql.Migrate(context.Background(), db, opts...); err != nil {
+			return nil, err
+		}
+		l, err := pgsql.NewLease(db, opts...)
+		return ours{l, db.Close}, err
 	}
-	if err = pgsql.Migrate(context.Background(), db); err != nil {
-		return nil, err
-	}
-	l, err := pgsql.NewLease(db)
-	return ours{l, db.Close}, err
 }
 
 // advisoryLock is what people write by hand.

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 )
 
-// ratio compares a figure of ours with that of a peer, or with our own in another workload.
+// ratio compares a figure of ours with that of a peer, or with our own in another workload. Each
+// figure is the median of its rounds.
 type ratio struct {
 	Workload string  `json:"workload"`
 	Ours     string  `json:"ours"`
@@ -15,6 +17,9 @@ type ratio struct {
 	Ratio    float64 `json:"ratio"`
 	AtLeast  float64 `json:"at_least,omitempty"`
 	AtMost   float64 `json:"at_most,omitempty"`
+
+	OurFigure  float64 `json:"our_figure"`
+	PeerFigure float64 `json:"peer_figure"`
 }
 
 func (r ratio) met() bool {
@@ -34,6 +39,7 @@ func (r ratio) wanted() string {
 // The figures that are compared.
 var (
 	locks     = figure{"locks/s", func(r row) float64 { return r.Locks }}
+	longest   = figure{"longest wait in ms", func(r row) float64 { return r.Max / 1000 }}
 	clientCPU = figure{"CPU a lock", func(r row) float64 { return r.Spent }}
 	heap      = figure{"heap a lock", func(r row) float64 { return r.Bytes }}
 	stored    = figure{"server's bytes a name", func(r row) float64 { return r.Stored }}
@@ -42,19 +48,6 @@ var (
 type figure struct {
 	name string
 	of   func(row) float64
-}
-
-// over returns the median of the ratios of each round: what else the machine does then
-// falls on both.
-func (f figure) over(us, them row) float64 {
-	if len(us.rounds) == 0 || len(us.rounds) != len(them.rounds) {
-		return f.of(us) / f.of(them)
-	}
-	var ratios []float64
-	for i := range us.rounds {
-		ratios = append(ratios, f.of(us.rounds[i])/f.of(them.rounds[i]))
-	}
-	return middle(ratios)
 }
 
 // goal is what a ratio should be. against is a contender, bestPeer, or another workload, in which
@@ -71,17 +64,21 @@ const (
 
 	floorName = "SET NX PX + compare-delete"
 	byHand    = "pg session advisory lock"
+
+	// These end the names of contenders.
+	inRow      = ", token in the row"
+	withSchema = ", Schema"
 )
 
 var goals = slices.Concat([]goal{
 	{"new", "fencelock/pg.NewAdvisory", byHand, locks, 0.42, 0},
-	{"spread", "fencelock/pg.NewAdvisory", byHand, locks, 0.30, 0},
 	{"new", "fencelock/pg.NewLease", "solo", locks, 0.85, 0},
 	{"new", "fencelock/mysql.NewLease", "solo", locks, 0.85, 0},
 	{"new", "fencelock/mysql.NewAdvisory", "solo", locks, 0.85, 0},
 	{"solo", "fencelock/redis", "redislock", locks, 0.75, 0},
 	{"new", "fencelock/redis", "redislock", locks, 0.75, 0},
 	{"par", "fencelock/redis", "rueidislock", locks, 0.60, 0},
+	{"new-remote", "fencelock/redis", "redislock", locks, 0, 0},
 	{"new-fsync", "fencelock/redis", "redislock", locks, 0, 0},
 	{"par-fsync", "fencelock/redis", "redislock", locks, 0, 0},
 	{"new", "fencelock/pg.NewLease", pgTableName, locks, 0, 0},
@@ -91,12 +88,12 @@ var goals = slices.Concat([]goal{
 	{"new", "fencelock/redlock-3", "redsync-3", locks, 0.85, 0},
 	{"new", "fencelock/redlock-5", "redsync-5", locks, 0.85, 0},
 	{"new", "fencelock/etcd", "etcd concurrency.Mutex", locks, 0.95, 0},
-}, remoteGoals(), jobGoals(), scaleGoals())
+}, remoteGoals(), contentionGoals(), jobGoals(), scaleGoals())
 
 // peerOf returns whom a kind of ours is measured against. A kind whose grants wait for the disk has
 // a peer that does so, too. In MySQL that is every kind, because a token is safe only on disk.
 func peerOf(who string) string {
-	switch who {
+	switch kind, _, _ := strings.Cut(who, ","); kind {
 	case "pg.NewLease", "pgsql.NewLease":
 		return pgTableName
 	case "mysql.NewAdvisory", "mysql.NewLease":
@@ -105,12 +102,16 @@ func peerOf(who string) string {
 	return bestPeer
 }
 
-// jobGoals say that the fence costs no round trip on Redis and with pgx.
+// jobGoals say that the fence costs no round trip on Redis, with pgx, and as a token in the row.
 func jobGoals() (goals []goal) {
-	remote := map[string]float64{"redis": 0.92, "pg.NewLease": 0.92}
-	for _, who := range []string{"redis", "pg.NewAdvisory", "pg.NewLease", "pgsql.NewLease", "mysql.NewAdvisory", "mysql.NewLease", "etcd"} {
+	loopback := map[string]float64{"pg.NewLease": 0.70}
+	remote := map[string]float64{"redis": 0.92, "pg.NewLease": 0.92, "pg.NewLease" + inRow: 0.92, "mysql.NewLease" + inRow: 0.92}
+	for _, who := range []string{
+		"redis", "pg.NewLease", "pg.NewLease" + inRow, "pgsql.NewLease", "pgsql.NewLease" + withSchema, "pg.NewAdvisory",
+		"mysql.NewLease", "mysql.NewLease" + inRow, "mysql.NewAdvisory", "etcd",
+	} {
 		goals = append(goals,
-			goal{"job", "fencelock/" + who, peerOf(who), locks, 0, 0},
+			goal{"job", "fencelock/" + who, peerOf(who), locks, loopback[who], 0},
 			goal{"job-remote", "fencelock/" + who, peerOf(who), locks, remote[who], 0})
 	}
 	return append(goals,
@@ -131,6 +132,31 @@ func remoteGoals() (goals []goal) {
 			goal{"hot1ms-remote", "fencelock/" + who, contended, locks, 1, 0})
 	}
 	return goals
+}
+
+// contentionGoals report the longest wait, the rate of hand-overs, and MySQL's ratio to GET_LOCK.
+func contentionGoals() (goals []goal) {
+	handOvers := map[string]float64{"pg.NewAdvisory": 0.30}
+	for _, p := range []struct{ who, peer string }{
+		{"redis", "redislock"},
+		{"redlock-3", "redsync-3"},
+		{"pg.NewLease", byHand},
+		{"pg.NewAdvisory", byHand},
+		{"mysql.NewLease", "GET_LOCK"},
+		{"mysql.NewAdvisory", "GET_LOCK"},
+		{"etcd", bestPeer},
+		{"zk", bestPeer},
+	} {
+		goals = append(goals, goal{"spread", "fencelock/" + p.who, p.peer, locks, handOvers[p.who], 0})
+		if p.peer == "GET_LOCK" {
+			goals = append(goals,
+				goal{"hot1ms", "fencelock/" + p.who, p.peer, locks, 0, 0},
+				goal{"hot1ms-remote", "fencelock/" + p.who, p.peer, locks, 0, 0})
+		}
+	}
+	return append(goals,
+		goal{"hot1ms", "fencelock/redis", bestPeer, longest, 0, 0},
+		goal{"hot1ms-remote", "fencelock/redis", bestPeer, longest, 0, 0})
 }
 
 // scaleGoals say that time and memory for each lock grow by at most half with ten times the locks.
@@ -177,7 +203,9 @@ func compare(rows []row) (ratios []ratio) {
 			continue
 		}
 		them := slices.MaxFunc(rivals, func(a, b row) int { return cmp.Compare(a.Locks, b.Locks) })
-		r := ratio{Workload: g.workload, Ours: g.ours, Peer: them.Who, Figure: g.name, Ratio: g.over(us, them), AtLeast: g.least, AtMost: g.most}
+		r := ratio{Workload: g.workload, Ours: g.ours, Peer: them.Who, Figure: g.name, AtLeast: g.least, AtMost: g.most}
+		r.OurFigure, r.PeerFigure = g.of(us), g.of(them)
+		r.Ratio = r.OurFigure / r.PeerFigure
 		if them.Who == us.Who {
 			r.Peer = "its own " + them.Workload
 		}

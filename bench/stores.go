@@ -93,8 +93,8 @@ func incremented(got *clientv3.GetResponse) string {
 
 // In SQL, a job is one UPDATE in a transaction.
 const (
-	createCounter = `CREATE TABLE counter (id int PRIMARY KEY, n bigint NOT NULL)`
-	fillCounter   = `INSERT INTO counter VALUES (1, 0)`
+	createCounter = `CREATE TABLE counter (id int PRIMARY KEY, n bigint NOT NULL, fence_token bigint NOT NULL)`
+	fillCounter   = `INSERT INTO counter VALUES (1, 0, 0)`
 	updateCounter = `UPDATE counter SET n = n + 1 WHERE id = 1`
 )
 
@@ -135,31 +135,36 @@ func (s pgxStore) Close() error { s.pool.Close(); return nil }
 type sqlStore struct {
 	*sql.DB
 	withFence func(context.Context, *sql.DB, string, fencelock.Token, func(*sql.Tx) error, ...fencelock.Option) error
+	opts      []fencelock.Option
 }
 
-func openPgsqlStore(addrs []string) (store, error) {
-	db, err := openPgsql(addrs)
-	return sqlStore{db, pgsql.WithFence}, err
+func openPgsqlStore(opts ...fencelock.Option) func([]string) (store, error) {
+	return func(addrs []string) (store, error) {
+		db, err := openPgsql(addrs)
+		return sqlStore{db, pgsql.WithFence, opts}, err
+	}
 }
 
 func openMySQLStore(addrs []string) (store, error) {
 	db, err := openMySQL(addrs)
-	return sqlStore{db, mysql.WithFence}, err
+	return sqlStore{db, mysql.WithFence, nil}, err
 }
 
-func (s sqlStore) Update(ctx context.Context, _ string) error {
+func (s sqlStore) Update(ctx context.Context, _ string) error { return s.transact(ctx, s.update(ctx)) }
+
+func (s sqlStore) transact(ctx context.Context, fn func(*sql.Tx) error) error {
 	tx, err := s.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
-	if err = s.update(ctx)(tx); err != nil {
+	if err = fn(tx); err != nil {
 		return errors.Join(err, tx.Rollback())
 	}
 	return tx.Commit()
 }
 
 func (s sqlStore) UpdateFenced(ctx context.Context, name string, token fencelock.Token) error {
-	return s.withFence(ctx, s.DB, name, token, s.update(ctx))
+	return s.withFence(ctx, s.DB, name, token, s.update(ctx), s.opts...)
 }
 
 func (sqlStore) update(ctx context.Context) func(*sql.Tx) error {

@@ -102,10 +102,9 @@ type row struct {
 	Rate     float64 `json:"cmds_per_s_each,omitempty"` // commands a second of one that holds or waits
 	Extra    string  `json:"-"`
 
-	kind   string
-	peer   bool
-	waits  histogram
-	rounds []row // of which it is the median
+	kind  string
+	peer  bool
+	waits histogram
 }
 
 // run has all contenders do w by turns. Another one begins each round, since it matters
@@ -299,7 +298,6 @@ func middle(values []float64) float64 {
 // median takes the median of each column by itself, and all waits together.
 func median(rs []row) row {
 	m := rs[0]
-	m.rounds = rs
 	of := func(column func(*row) *float64) {
 		var values []float64
 		for i := range rs {
