@@ -93,6 +93,22 @@ func (s *MySQL) Via(addr string) string {
 	return config.FormatDSN()
 }
 
+const mysqlOptionFile = "my.cnf"
+
+// AddOption adds a line under [mysqld] in the option file of a dedicated server, for its next Restart.
+func (s *MySQL) AddOption(line string) {
+	s.tb.Helper()
+	s.mine()
+	path := filepath.Join(s.Dir(), mysqlOptionFile)
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, fmt.Appendln(text, line), 0o644)
+	}
+	if err != nil {
+		s.tb.Fatalf("testserver: %v", err)
+	}
+}
+
 // mysqlInit is run in a new data directory: the tests use an ordinary user, so that none relies on root's rights.
 const mysqlInit = `FLUSH PRIVILEGES;
 CREATE DATABASE fencelock;
@@ -101,9 +117,11 @@ GRANT SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, ALTER, INDEX, REFERENCES, LO
   CREATE VIEW, SHOW VIEW, EXECUTE, CREATE ROUTINE, ALTER ROUTINE, TRIGGER, EVENT ON *.* TO fencelock@'%';
 `
 
-// mysqldInit is run in addition if the server is a mysqld, because it lets root connect only through its socket.
+// mysqldInit is run in addition if the server is a mysqld, because it lets root connect only through its socket,
+// and tells no ordinary user whether it is a replica.
 const mysqldInit = `CREATE USER root@'127.0.0.1';
 GRANT ALL ON *.* TO root@'127.0.0.1' WITH GRANT OPTION;
+GRANT REPLICATION CLIENT ON *.* TO fencelock@'%';
 `
 
 // mysqlShared spares the shared server, which nobody kills, most of the work of creating a table.
@@ -130,6 +148,10 @@ func newMySQL(program, dir string, args []string) (*MySQL, error) {
 	if err != nil {
 		return nil, err
 	}
+	options := filepath.Join(dir, mysqlOptionFile)
+	if err = os.WriteFile(options, []byte("[mysqld]\ninnodb_flush_log_at_trx_commit=2\n"), 0o644); err != nil {
+		return nil, err
+	}
 	s, pidFile := &MySQL{}, filepath.Join(dir, "pid")
 	s.Process, err = startOnPort(func(port int) (Command, error) {
 		at := mysql.NewConfig()
@@ -139,10 +161,10 @@ func newMySQL(program, dir string, args []string) (*MySQL, error) {
 		return Command{
 			Path: program, Dir: dir, As: as, Ready: func(pid int) error { return s.ready(pidFile, pid) },
 			Args: slices.Concat([]string{
-				"--no-defaults", "--datadir=" + data, "--pid-file=" + pidFile, "--socket=" + filepath.Join(dir, "socket"),
+				"--defaults-file=" + options, "--datadir=" + data, "--pid-file=" + pidFile, "--socket=" + filepath.Join(dir, "socket"),
 				"--tmpdir=" + dir, // a server that starts deletes the temporary tables there, even those of other servers
 				"--bind-address=127.0.0.1", "--port=" + strconv.Itoa(port), "--skip-name-resolve", "--max-connections=1000",
-				mysqlLog, "--innodb-buffer-pool-size=32M", "--innodb-flush-log-at-trx-commit=2", "--innodb-use-native-aio=0",
+				mysqlLog, "--innodb-buffer-pool-size=32M", "--innodb-use-native-aio=0",
 				"--key-buffer-size=64K", "--loose-aria-pagecache-buffer-size=1M", "--innodb-buffer-pool-load-at-startup=0",
 			}, more, args),
 		}, nil

@@ -40,12 +40,18 @@ func StartGalera(tb testing.TB) (first, second *MySQL) {
 	return first, start(addrs[0], addrs[1], addrs[3])
 }
 
-// StartReplica starts an asynchronous replica of s, which must be a MariaDB with a binary log and
-// the server id 1. args are those of StartMySQL.
+// StartReplica starts an asynchronous replica of s, which must have a binary log and the server
+// id 1. args are those of StartMySQL.
 func (s *MySQL) StartReplica(tb testing.TB, args ...string) *MySQL {
 	tb.Helper()
 	replica := StartMySQL(tb, append([]string{"--server-id=2", "--read-only"}, args...)...)
 	host, port := hostPort(s.Addr())
+	if !s.IsMariaDB() {
+		replica.Exec("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '" + host + "', SOURCE_PORT = " + port +
+			", SOURCE_USER = 'root', GET_SOURCE_PUBLIC_KEY = 1")
+		replica.Exec("START REPLICA")
+		return replica
+	}
 	replica.Exec("CHANGE MASTER TO MASTER_HOST = '" + host + "', MASTER_PORT = " + port + ", MASTER_USER = 'root'")
 	replica.Exec("START SLAVE")
 	s.await("Slaves_connected", "1")

@@ -143,7 +143,7 @@ func newPostgres(program, dir string, prepare func(*account, string) error, sett
 		args := []string{"-D", data, "-p", strconv.Itoa(port)}
 		for _, setting := range slices.Concat([]string{
 			"listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=300",
-			"fsync=off", "shared_buffers=32MB", "log_line_prefix=%m [%p] ",
+			"shared_buffers=32MB", "log_line_prefix=%m [%p] ",
 		}, settings) {
 			args = append(args, "-c", setting)
 		}
@@ -157,8 +157,10 @@ func newPostgres(program, dir string, prepare func(*account, string) error, sett
 }
 
 // postgresInit is run in a new data directory: the tests use an ordinary user, so that none relies on a superuser's rights.
+// fsync is not on the command line, where ALTER SYSTEM could not change it.
 const postgresInit = `CREATE ROLE fencelock LOGIN
 CREATE DATABASE fencelock OWNER fencelock
+ALTER SYSTEM SET fsync = off
 `
 
 func initPostgres(as *account, program, dir string) error {
