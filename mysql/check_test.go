@@ -3,53 +3,59 @@ package mysql_test
 import (
 	"context"
 	"database/sql"
+	sqldriver "database/sql/driver"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mysql"
 )
 
-// report has the findings of a check, by id.
-type report map[string]fencelock.Finding
-
 // check uses a Prefix of its own, because the names of session locks belong to the whole server.
-func check(t *testing.T, style constructor, db *sql.DB, opts ...fencelock.Option) report {
+func check(t *testing.T, style constructor, db *sql.DB, opts ...fencelock.Option) testlock.Findings {
 	t.Helper()
-	return checkOf(t, open(t, style, db, append(opts, fencelock.Prefix(t.Name()))...))
+	return testlock.Check(t, open(t, style, db, append(opts, fencelock.Prefix(t.Name()))...))
 }
 
-func checkOf(t *testing.T, l *mysql.Locker) report {
+var (
+	statementInFix = regexp.MustCompile(`(SET|GRANT|ALTER|CREATE|INSERT|RENAME|STOP|START) [^;]*;`)
+	optionInFix    = regexp.MustCompile(`\w+=\w+`)
+)
+
+// apply does what a fix says. An administrator's session has another database than the service.
+func apply(t *testing.T, s *testserver.MySQL, fix string) {
 	t.Helper()
-	findings, err := l.Check(long(t))
-	require.NoError(t, err)
-	r := report{}
-	for _, f := range findings {
-		require.NotContains(t, r, f.ID)
-		require.Equal(t, f.Level == fencelock.LevelOK, f.Fix == "", f)
-		r[f.ID] = f
+	statements := statementInFix.FindAllString(fix, -1)
+	_, lasting, _ := strings.Cut(fix, "[mysqld]")
+	options := optionInFix.FindAllString(lasting, -1)
+	require.NotZero(t, len(statements)+len(options), fix)
+	admin := s.NewDatabase(t)
+	for _, statement := range statements {
+		admin.Exec(statement)
 	}
-	return r
+	for _, option := range options {
+		s.AddOption(option)
+	}
 }
 
-// has checks that a finding has the level, and that its message or its fix contains text.
-func (r report) has(t *testing.T, id string, level fencelock.Level, text string) {
-	t.Helper()
-	assert.Equal(t, level, r[id].Level, "%s in %q", id, r)
-	assert.Contains(t, r[id].String(), text)
-}
-
-// paste runs the fix of a finding.
-func (r report) paste(s *testserver.MySQL, id string) {
-	for statement := range strings.SplitSeq(strings.TrimSuffix(r[id].Fix, ";"), ";") {
-		s.Exec(statement)
+// addForeignData returns a function that requires the data to be intact.
+func addForeignData(t *testing.T, s *testserver.MySQL) (requireIntact func()) {
+	s.Exec("CREATE TABLE orders (id INT PRIMARY KEY)")
+	s.Exec("INSERT INTO orders VALUES (1), (2), (3)")
+	return func() {
+		t.Helper()
+		require.Equal(t, []string{"1", "2", "3"}, s.Strings("SELECT id FROM orders ORDER BY id"))
 	}
 }
 
@@ -73,61 +79,108 @@ func TestCheckOfAServerOfItsOwn(t *testing.T) {
 
 	for style, create := range styles {
 		r := check(t, create, db)
+		r.RequireOnly(t)
 		for _, id := range strings.Fields("trial version session persistence read-only cluster pool tables rights triggers prune schemas failover") {
-			assert.Equal(t, isOK, r[id].Level, "%s of %s as its page says: %v", id, style, r[id])
+			r.Require(t, id, isOK)
 		}
-		assert.Equal(t, style != "lease", r["pooler"].Level == isOK)
-		assert.NotContains(t, r, "wake-up")
+		assert.Equal(t, style != "lease", r.Levels()["pooler"] == isOK)
 	}
 	require.Len(t, s.Strings("SELECT name FROM fencelock_locks"), 2, "checks use the same names again")
 
-	s.Exec("SET GLOBAL innodb_flush_log_at_trx_commit = 2")
-	check(t, mysql.NewLease, db).has(t, "persistence", isWarning, "innodb_flush_log_at_trx_commit=1")
-
+	s.Exec("DELETE FROM fencelock_locks")
 	s.Exec("SET GLOBAL read_only = ON")
+	admin := dial(t, s.DSN(), func(c *driver.Config) { c.User = "root" }) // who may write all the same
 	for _, create := range styles {
-		r := check(t, create, db)
-		r.has(t, "read-only", isFailure, "primary")
-		r.has(t, "trial", isFailure, "read-only")
+		for _, pool := range []*sql.DB{admin, db} {
+			r := check(t, create, pool)
+			require.Empty(t, s.Strings("SELECT name FROM fencelock_locks"))
+			r.Require(t, "read-only", isFailure, "primary")
+			r.RequireOnly(t, "failure read-only", "unknown trial")
+		}
 	}
+}
+
+func TestFixesOfPersistenceSurviveARestart(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartMySQL(t, "--log-bin=binlog", "--server-id=1")
+	migrate(t, s)
+	requireIntact := addForeignData(t, s)
+	persistence := func(level fencelock.Level, text string) (fix string) {
+		return check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "persistence", level, text).Fix
+	}
+	apply(t, s, persistence(isWarning, "innodb_flush_log_at_trx_commit is 2"))
+	s.Exec("SET GLOBAL sync_binlog = 0")
+	apply(t, s, persistence(isWarning, "sync_binlog is 0"))
+	persistence(isOK, "")
+	if testing.Short() {
+		return
+	}
+	s.AddOption("innodb_doublewrite=0")
+	s.Restart()
+	apply(t, s, persistence(isWarning, "innodb_doublewrite"))
+	s.Restart()
+	requireIntact()
+	persistence(isOK, "")
+}
+
+func TestCheckFindsMissingPrimaryKeys(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	db := dial(t, s.DSN())
+	for _, table := range []string{"fencelock_locks", "fencelock_rows", "fencelock_fences"} {
+		s.Exec("ALTER TABLE " + table + " DROP PRIMARY KEY, ADD KEY (lock_key)")
+	}
+	// Without the key, each write has added a row.
+	s.Exec("INSERT INTO fencelock_locks (lock_key, name, token) VALUES ('k', 'k', 5), ('k', 'k', 9), ('k', 'k', 7)")
+	s.Exec("INSERT INTO fencelock_rows (lock_key, name) VALUES ('k', 'k'), ('k', 'k')")
+	s.Exec("INSERT INTO fencelock_fences (lock_key, name, claimed, written) VALUES ('k', 'k', 5, 5), ('k', 'k', 9, 0), ('k', 'k', 7, 7)")
+	for _, table := range []string{"fencelock_locks", "fencelock_rows", "fencelock_fences"} {
+		apply(t, s, check(t, mysql.NewLease, db).Require(t, "tables", isFailure, "primary key", table).Fix)
+	}
+	require.Equal(t, []string{"9|9|7"}, s.Strings("SELECT token, claimed, written FROM fencelock_locks, fencelock_rows, fencelock_fences"))
+	r := check(t, mysql.NewLease, db)
+	r.Require(t, "tables", isOK)
+	r.Require(t, "trial", isOK)
 }
 
 func TestCheckOfTheTables(t *testing.T) {
 	t.Parallel()
 	empty := testserver.SharedMySQL(t).NewDatabase(t)
 	for _, create := range styles {
-		check(t, create, dial(t, empty.DSN())).has(t, "tables", isFailure, "Migrate")
+		r := check(t, create, dial(t, empty.DSN()))
+		r.Require(t, "tables", isFailure, "fencelock migrate")
+		r.Require(t, "trial", isUnknown, "tables")
+		assert.NotContains(t, fmt.Sprint(r), "does not tell", "one cause gives one finding")
 	}
-	check(t, mysql.NewLease, dial(t, format1(t).DSN())).has(t, "tables", isFailure, "earlier release")
+	check(t, mysql.NewLease, dial(t, format1(t).DSN())).Require(t, "tables", isFailure, "earlier release")
 
 	s := database(t)
 	db := dial(t, s.DSN())
 	s.Exec("ALTER TABLE fencelock_fences ENGINE = MyISAM")
 	r := check(t, mysql.NewLease, db)
-	r.has(t, "tables", isFailure, "fencelock_fences")
-	r.paste(s, "tables")
+	apply(t, s, r.Require(t, "tables", isFailure, "fencelock_fences").Fix)
 
 	s.Exec("CREATE TABLE digits (d INT)")
 	s.Exec("INSERT INTO digits VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)")
 	s.Exec("INSERT INTO fencelock_locks (lock_key, name) SELECT CONCAT(a.d, b.d, c.d), 'old' FROM digits a, digits b, digits c")
 	r = check(t, mysql.NewLease, db)
-	r.has(t, "tables", isOK, "")
-	r.has(t, "prune", isWarning, "1000 names")
+	r.Require(t, "tables", isOK)
+	r.Require(t, "prune", isWarning, "1000 names")
 
 	s.Exec("DROP TABLE fencelock_locks")
 	s.Exec("CREATE TABLE fencelock_locks (id INT)")
-	check(t, mysql.NewLease, db).has(t, "tables", isFailure, "another TablePrefix")
+	check(t, mysql.NewLease, db).Require(t, "tables", isFailure, "another TablePrefix")
 }
 
 func TestCheckOfSeveralDatabases(t *testing.T) {
 	t.Parallel()
 	s, _ := database(t), database(t)
 	db, pinned := dial(t, s.DSN()), s.Strings("SELECT DATABASE()")[0]+".fencelock_"
-	check(t, mysql.NewLease, db).has(t, "schemas", isUnknown, fmt.Sprintf("TablePrefix(%q)", pinned))
+	check(t, mysql.NewLease, db).Require(t, "schemas", isUnknown, fmt.Sprintf("TablePrefix(%q)", pinned))
 	r := check(t, mysql.NewLease, db, mysql.TablePrefix(pinned))
-	r.has(t, "schemas", isOK, "")
-	r.has(t, "tables", isOK, "")
-	check(t, mysql.NewAdvisory, db, mysql.TablePrefix(pinned)).has(t, "schemas", isUnknown, "fencelock.Prefix")
+	r.Require(t, "schemas", isOK)
+	r.Require(t, "tables", isOK)
+	check(t, mysql.NewAdvisory, db, mysql.TablePrefix(pinned)).Require(t, "schemas", isUnknown, "fencelock.Prefix")
 }
 
 func TestCheckOfTheRights(t *testing.T) {
@@ -142,16 +195,16 @@ func TestCheckOfTheRights(t *testing.T) {
 	}{
 		{"SELECT ON fencelock_locks", "lease", isFailure}, {"INSERT ON fencelock_locks", "advisory", isFailure},
 		{"UPDATE ON fencelock_rows", "row", isFailure}, {"UPDATE ON fencelock_rows", "lease", isWarning},
-		{"INSERT ON fencelock_fences", "lease", isWarning},
+		{"INSERT ON fencelock_fences", "lease", isWarning}, {"SELECT ON fencelock_fences", "lease", isWarning},
 	} {
 		s.Exec("REVOKE " + c.revoke + " FROM " + config.User)
 		r := check(t, styles[c.style], dial(t, config.FormatDSN()))
-		r.has(t, "rights", c.level, strings.Fields(c.revoke)[2])
-		assert.Equal(t, c.level == isFailure, r["trial"].Level == isFailure, c)
-		r.paste(s, "rights")
+		apply(t, s, r.Require(t, "rights", c.level, strings.Fields(c.revoke)[2]).Fix)
+		assert.Equal(t, c.level == isWarning, r.Levels()["trial"] == isOK, c)
+		assert.NotContains(t, fmt.Sprint(r), "denied", "one cause gives one finding")
 	}
 	s.Exec("REVOKE DELETE ON fencelock_rows FROM " + config.User)
-	check(t, mysql.NewLease, dial(t, config.FormatDSN())).has(t, "rights", isOK, "DELETE")
+	check(t, mysql.NewLease, dial(t, config.FormatDSN())).Require(t, "rights", isOK, "DELETE")
 }
 
 func TestCheckOfTriggers(t *testing.T) {
@@ -159,9 +212,9 @@ func TestCheckOfTriggers(t *testing.T) {
 	s := database(t)
 	db := dial(t, s.DSN())
 	audit("fences", "rows")(t, s, nil)
-	check(t, mysql.NewLease, db).has(t, "triggers", isOK, "")
+	check(t, mysql.NewLease, db).Require(t, "triggers", isOK)
 	s.Exec("CREATE TRIGGER stamp BEFORE UPDATE ON fencelock_fences FOR EACH ROW SET NEW.name = UUID()")
-	check(t, mysql.NewLease, db).has(t, "triggers", isUnknown, "stamp")
+	check(t, mysql.NewLease, db).Require(t, "triggers", isUnknown, "stamp")
 
 	s.Exec("CREATE TRIGGER log AFTER UPDATE ON fencelock_locks FOR EACH ROW INSERT INTO audit (name) VALUES (NEW.name)")
 	config, err := driver.ParseDSN(s.DSN())
@@ -169,18 +222,18 @@ func TestCheckOfTriggers(t *testing.T) {
 	leastPrivilege(t, s, config) // this user need not see the trigger
 	db = dial(t, config.FormatDSN())
 	r := check(t, mysql.NewLease, db)
-	r.has(t, "triggers", isWarning, "fencelock_locks")
-	r.has(t, "trial", isOK, "")
-	check(t, mysql.NewAdvisory, db).has(t, "triggers", isFailure, "fencelock_locks")
+	r.Require(t, "triggers", isWarning, "fencelock_locks")
+	r.Require(t, "trial", isOK)
+	check(t, mysql.NewAdvisory, db).Require(t, "triggers", isFailure, "fencelock_locks")
 }
 
 func TestCheckOfTheSessions(t *testing.T) {
 	t.Parallel()
 	s := database(t)
-	check(t, mysql.NewLease, dial(t, s.DSN(), params("completion_type='CHAIN'"))).has(t, "session", isFailure, "completion_type=0")
-	check(t, mysql.NewLease, dial(t, s.DSN(), params("autocommit=0"))).has(t, "session", isOK, "round trips")
+	check(t, mysql.NewLease, dial(t, s.DSN(), params("completion_type='CHAIN'"))).Require(t, "session", isFailure, "completion_type=0")
+	check(t, mysql.NewLease, dial(t, s.DSN(), params("autocommit=0"))).Require(t, "session", isOK, "round trips")
 	readOnly := dial(t, s.DSN(), func(c *driver.Config) { readOnlySessions(t, s, c) })
-	check(t, mysql.NewLease, readOnly).has(t, "read-only", isFailure, "read_only=0")
+	check(t, mysql.NewLease, readOnly).Require(t, "read-only", isFailure, "read_only=0")
 
 	l := open(t, mysql.NewLease, dial(t, s.DSN(), func(c *driver.Config) { c.Passwd = "s3cret" }))
 	_, err := l.Check(long(t))
@@ -204,8 +257,8 @@ func TestCheckFindsAProxyThatSwitchesSessions(t *testing.T) {
 		return send()
 	})
 	r := check(t, mysql.NewAdvisory, db)
-	r.has(t, "pooler", isFailure, "NewLease")
-	r.has(t, "trial", isFailure, "NewLease")
+	r.Require(t, "pooler", isFailure, "NewLease")
+	r.Require(t, "trial", isUnknown, "pooler")
 }
 
 // The servers are stand-ins: MariaDB can be told what to call its version.
@@ -219,34 +272,9 @@ func TestCheckOfTheVersion(t *testing.T) {
 	} {
 		t.Run(version, func(t *testing.T) {
 			s := testserver.StartMySQL(t, "--version="+version)
-			check(t, mysql.NewLease, dial(t, s.DSN())).has(t, "version", level, version)
+			check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "version", level, version)
 		})
 	}
-}
-
-func TestCheckOfReplication(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make test-long runs it")
-	}
-	t.Parallel()
-	s := testserver.StartMySQL(t, "--log-bin=binlog", "--server-id=1", "--innodb-flush-log-at-trx-commit=1", "--sync-binlog=0")
-	migrate(t, s)
-	db := dial(t, s.DSN())
-	r := check(t, mysql.NewLease, db)
-	r.has(t, "persistence", isWarning, "sync_binlog=1")
-	s.Exec("SET GLOBAL sync_binlog = 1")
-	if !s.IsMariaDB() {
-		r.has(t, "failover", isUnknown, "semi-synchronous")
-		return
-	}
-	r.has(t, "failover", isOK, "no replica")
-
-	s.StartReplica(t, "--rpl-semi-sync-slave-enabled=ON")
-	r = check(t, mysql.NewLease, db)
-	r.has(t, "persistence", isOK, "")
-	r.has(t, "failover", isWarning, "semi-synchronous")
-	s.Exec("SET GLOBAL rpl_semi_sync_master_timeout = 600000, GLOBAL rpl_semi_sync_master_enabled = ON")
-	check(t, mysql.NewLease, db).has(t, "failover", isOK, "waits for a replica")
 }
 
 func TestCheckDoesNotStarveASmallPool(t *testing.T) {
@@ -256,14 +284,14 @@ func TestCheckDoesNotStarveASmallPool(t *testing.T) {
 		db := dial(t, s.DSN())
 		l := open(t, create, db, fencelock.Prefix(t.Name()))
 		db.SetMaxOpenConns(1)
-		checkOf(t, l).has(t, "pool", isFailure, "SetMaxOpenConns")
+		testlock.Check(t, l).Require(t, "pool", isFailure, "SetMaxOpenConns")
 
 		db.SetMaxOpenConns(2)
 		lock := acquire(t, l, "n")
-		if r := checkOf(t, l); style == "lease" {
-			r.has(t, "trial", isOK, "")
+		if r := testlock.Check(t, l); style == "lease" {
+			r.Require(t, "trial", isOK)
 		} else {
-			r.has(t, "trial", isUnknown, "SetMaxOpenConns(6)")
+			r.Require(t, "trial", isUnknown, "SetMaxOpenConns(6)")
 			db.SetMaxOpenConns(6)
 		}
 
@@ -283,7 +311,7 @@ func TestCheckDoesNotStarveASmallPool(t *testing.T) {
 			release(t, other)
 		}
 		checks.Wait()
-		checkOf(t, l).has(t, "trial", isOK, "")
+		testlock.Check(t, l).Require(t, "trial", isOK)
 		release(t, lock)
 	}
 }
@@ -291,7 +319,7 @@ func TestCheckDoesNotStarveASmallPool(t *testing.T) {
 // The application takes and returns connections while Check runs.
 func TestTrialFindingSaysWhatHappenedAlthoughThePoolChanges(t *testing.T) {
 	t.Parallel()
-	trial := func(s *testserver.MySQL, before, after int) report {
+	trial := func(s *testserver.MySQL, before, after int) testlock.Findings {
 		db, spy := spyOn(t, s.DSN())
 		db.SetMaxOpenConns(before)
 		spy.set(func(_ *spyConn, _ string, send func() error) error {
@@ -300,7 +328,88 @@ func TestTrialFindingSaysWhatHappenedAlthoughThePoolChanges(t *testing.T) {
 		})
 		return check(t, mysql.NewAdvisory, db)
 	}
-	trial(database(t), 4, 5).has(t, "trial", isUnknown, "not run")
-	withoutTables := testserver.SharedMySQL(t).NewDatabase(t)
-	trial(withoutTables, 5, 4).has(t, "trial", isFailure, "mysql.Migrate")
+	trial(database(t), 4, 5).Require(t, "trial", isUnknown, "not run")
+	broken := database(t)
+	broken.Exec("ALTER TABLE fencelock_locks ADD CHECK (name NOT LIKE '%/trial')")
+	trial(broken, 5, 4).Require(t, "trial", isFailure, "locks do not work")
+}
+
+func TestOneCutConnectionIsNoFailureOfCheck(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	s := database(t)
+	for style, create := range styles {
+		for cut, reached := int64(1), true; reached; cut += 9 {
+			db, spy := spyOn(t, s.DSN())
+			var requests atomic.Int64
+			spy.set(func(c *spyConn, _ string, send func() error) error {
+				err := send()
+				if requests.Add(1) == cut {
+					_ = c.Close()
+					return driver.ErrInvalidConn
+				}
+				return err
+			})
+			l := open(t, create, db, fencelock.Prefix(t.Name()))
+			findings, _ := l.Check(long(t)) // an error proves nothing, and says so
+			assert.NotContains(t, fmt.Sprint(findings), isFailure, "%s, request %d", style, cut)
+			reached = requests.Load() >= cut
+			require.NoError(t, l.Close(long(t)))
+			require.NoError(t, db.Close())
+		}
+	}
+}
+
+// refusalCounter counts the connections that the server has refused.
+type refusalCounter struct {
+	sqldriver.Connector
+	refused atomic.Int64
+}
+
+func (r *refusalCounter) Connect(ctx context.Context) (sqldriver.Conn, error) {
+	c, err := r.Connector.Connect(ctx)
+	if err != nil {
+		r.refused.Add(1)
+	}
+	return c, err
+}
+
+func TestFiftyChecksFitIntoADefaultServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	s := testserver.StartMySQL(t, "--max-connections=151")
+	migrate(t, s)
+	for style, create := range styles {
+		t.Run(style, func(t *testing.T) {
+			// At first the server is full, so that all have to wait, and begin together.
+			server := &refusalCounter{Connector: connector(t, s.DSN())}
+			var others []sqldriver.Conn
+			for c, err := server.Connect(long(t)); err == nil; c, err = server.Connect(long(t)) {
+				others = append(others, c)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			var checks sync.WaitGroup
+			defer checks.Wait()
+			for range 50 {
+				db := poolOf(t, server)
+				db.SetConnMaxIdleTime(0)
+				l := open(t, create, db)
+				checks.Go(func() {
+					findings, err := l.Check(ctx)
+					if assert.NoError(t, err) {
+						assert.Equal(t, isOK, findings[0].Level, findings[0])
+					}
+				})
+			}
+			eventually(t, func() bool { return server.refused.Load() > 50 }, "the checks are refused")
+			for _, c := range others {
+				_ = c.Close()
+			}
+		})
+	}
 }

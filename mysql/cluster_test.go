@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mysql"
 )
@@ -30,9 +31,9 @@ func TestSessionLocksRefuseClustersWithSeveralPrimaries(t *testing.T) {
 		_, err := l.TryAcquire(long(t), "n")
 		require.ErrorContains(t, err, cluster)
 		require.NotErrorIs(t, err, fencelock.ErrHeld)
-		checkOf(t, l).has(t, "cluster", isFailure, cluster)
+		testlock.Check(t, l).Require(t, "cluster", isFailure, cluster)
 	}
-	check(t, mysql.NewLease, dial(t, s.DSN())).has(t, "cluster", isUnknown, "TxLock")
+	check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "cluster", isUnknown, "TxLock")
 	cycle(t, open(t, styles["lease"], dial(t, s.DSN())), "n")
 }
 
@@ -77,8 +78,8 @@ func TestOnTwoNodesOfGalera(t *testing.T) {
 	})
 	t.Run("Check", func(t *testing.T) {
 		r := check(t, mysql.NewLease, there)
-		r.has(t, "trial", isOK, "")
-		r.has(t, "cluster", isUnknown, "TxLock")
-		check(t, mysql.NewRow, there).has(t, "cluster", isFailure, "Galera")
+		r.Require(t, "trial", isOK)
+		r.Require(t, "cluster", isUnknown, "TxLock")
+		check(t, mysql.NewRow, there).Require(t, "cluster", isFailure, "Galera")
 	})
 }

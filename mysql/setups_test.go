@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/mysql"
@@ -85,6 +86,9 @@ func leastPrivilege(t *testing.T, s *testserver.MySQL, c *driver.Config) {
 	}
 	for _, table := range []string{"fencelock_locks", "fencelock_rows"} {
 		s.Exec("GRANT DELETE ON " + table + " TO " + c.User)
+	}
+	if !s.IsMariaDB() {
+		s.Exec("GRANT REPLICATION CLIENT ON *.* TO " + c.User)
 	}
 }
 
@@ -174,9 +178,9 @@ func works(t *testing.T, s *testserver.MySQL, dsn string) {
 			t.Skip("long: make test-long runs it")
 		}
 		l := open(t, mysql.NewLease, db, fencelock.Prefix(""))
-		r := checkOf(t, l)
+		r := testlock.Check(t, l)
 		for _, id := range []string{"trial", "tables", "rights", "triggers", "prune"} {
-			r.has(t, id, isOK, "")
+			r.Require(t, id, isOK)
 		}
 		acquire(t, l, "listed/é")
 		acquire(t, l, "listed/e")

@@ -2,17 +2,22 @@ package mysql
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// Check tries the locks out, and looks at the server, the tables and the pool. See
-// [fencelock.Checker]; docs/mysql.md lists the findings.
+// Check tries the locks out, and looks at the server, the tables and the pool; see
+// [fencelock.Checker]. The ids of its findings are trial, latency, wake-up, version, session,
+// read-only, persistence, failover, cluster, pool, pooler, tables, rights, triggers, prune and
+// schemas. If the server is full, Check waits for a connection.
+//
+// It writes nothing, and leaves the trial out, unless the server says that it is no replica. MySQL
+// says that only to a user with REPLICATION CLIENT.
 //
 // The trial of NewAdvisory and NewRow needs five unused connections of the pool. If SetMaxOpenConns
 // allows fewer, it is left out, so that your work does not wait for it, and its finding has the level
@@ -28,38 +33,53 @@ func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 			return nil, fmt.Errorf("fencelock: check: %w", ctx.Err())
 		}
 	}
-	// The engine asks for the settings again after a failed trial, when the pool may have changed.
-	var decide sync.Once
-	var leftOut *fencelock.Finding
-	findings, err := l.engine.Check(ctx, lease.Checkup{
-		Settings: func(ctx context.Context) ([]fencelock.Finding, error) {
-			decide.Do(func() { leftOut = c.noRoomForTrial(ctx) })
-			return c.run(ctx)
+	like := func(set option.Set) settings { return settings{set, c.tables, c.pool} }
+	return l.engine.Check(ctx, lease.Checkup{
+		Survey: func(ctx context.Context) (checkup.Report, error) {
+			return sqlkit.AwaitConnection(ctx, isFull, func() (checkup.Report, error) { return c.survey(ctx) })
 		},
-		NewDriver: func(set option.Set) (lease.Driver, error) {
-			if leftOut != nil {
-				return nil, errors.New(leftOut.Message)
-			}
-			return l.recipe.newDriver(settings{set, l.recipe.settings.tables, l.recipe.settings.pool}), nil
-		},
+		NewDriver: func(set option.Set) (lease.Driver, error) { return patient(l.recipe.newDriver(like(set))), nil },
+		// A lease needs no connection of its own while it waits for its slot.
+		NewGuard: func(set option.Set) (lease.Driver, error) { return patient(newLeases(like(set))), nil },
+		Slots:    sqlkit.CheckSlots, Racers: sqlkit.CheckRacers,
 		Polls: c.sessions == nil,
+		Interrupted: func(err error) bool {
+			return saysConnectionEnded(err) || silent(err) || interrupted(err) || isFull(err)
+		},
 	})
-	if err == nil && leftOut != nil {
-		findings[0] = *leftOut // instead of the trial's failure
+}
+
+// patient returns d as a driver that waits for a connection while the server is full.
+func patient(d lockDriver) lease.Driver {
+	switch d := d.(type) {
+	case *leases:
+		return patientLeases{d}
+	case *sessions:
+		d.AwaitConnections(isFull)
 	}
-	return findings, err
+	return d
+}
+
+type patientLeases struct{ *leases }
+
+func (d patientLeases) Try(ctx context.Context, r lease.Request) (lease.Grant, error) {
+	return sqlkit.AwaitConnection(ctx, isFull, func() (lease.Grant, error) { return d.leases.Try(ctx, r) })
+}
+
+func (d patientLeases) Queue(ctx context.Context, r lease.Request) (lease.Grant, error) {
+	return sqlkit.AwaitConnection(ctx, isFull, func() (lease.Grant, error) { return d.leases.Queue(ctx, r) })
 }
 
 // limitedTrial lets one trial of session locks at a time use a pool with a limit. Several could each
 // take a part of the connections, and wait for the rest.
 var limitedTrial = make(chan struct{}, 1)
 
-// trialConns are those of the trial's two locks and its waiter, one for a lock of the application,
-// and the one that [connLimit] keeps free. The racers take turns.
+// trialConns are those of the trial's two racers and its waiter, one for a lock of the application,
+// and the one that [connLimit] keeps free.
 const trialConns = 5
 
-// noRoomForTrial returns the trial's finding if it would use up the pool, and otherwise nil.
-func (c checker) noRoomForTrial(ctx context.Context) *fencelock.Finding {
+// roomForTrial has no finding unless the trial would use up the pool.
+func (c *checker) roomForTrial(ctx context.Context) checkup.Answer {
 	unused := func() int {
 		stats := c.pool.db.Stats()
 		if stats.MaxOpenConnections == 0 {
@@ -68,14 +88,13 @@ func (c checker) noRoomForTrial(ctx context.Context) *fencelock.Finding {
 		return stats.MaxOpenConnections - stats.InUse
 	}
 	if c.sessions == nil || unused() >= trialConns {
-		return nil
+		return checkup.Answer{}
 	}
 	_ = c.sessions.Idle(ctx) // the Locker may keep sessions that have no lock
 	n := unused()
 	if n >= trialConns {
-		return nil
+		return checkup.Answer{}
 	}
-	f := unknown("trial", fmt.Sprintf("not run, because it needs %d unused connections and the pool has %d", trialConns, n),
+	return checkup.Unknown(fmt.Sprintf("not run, because it needs %d unused connections and the pool has %d", trialConns, n),
 		fmt.Sprintf("db.SetMaxOpenConns(%d), or run fencelock check", c.pool.db.Stats().MaxOpenConnections+trialConns-n))
-	return &f
 }

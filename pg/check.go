@@ -6,31 +6,28 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/session"
+	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// Check tries the locks out, and looks at the server, the tables, the role's rights and the pooler;
-// see [fencelock.Checker]. docs/postgres.md lists the findings.
+// Check tries the locks out, and looks at the server, the tables, the role's privileges and the
+// pooler; see [fencelock.Checker]. The ids of its findings are trial, latency, wake-up, pooler,
+// version, read-only, persistence, failover, pool, schemas, tables, rights and prune. It writes
+// nothing on a standby or a logical subscriber.
 //
 // It uses at most half of the pool's connections at a time. Outside the pool, it opens one connection
-// for leases, and about four for session locks.
+// for leases, and about three for session locks. If the server is full, it waits for a connection.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	return l.engine.Check(ctx, l.driver.checkup())
 }
 
-func (d *database) settings(kind pgstore.Kind, pooler func(context.Context) (pgstore.Pooling, error)) func(context.Context) ([]fencelock.Finding, error) {
-	return func(ctx context.Context) ([]fencelock.Finding, error) {
-		return d.ForCheck().Settings(ctx, pgstore.SetUp{Kind: kind, Tenants: d.prepares, Pooler: pooler})
-	}
-}
-
 func (l *leases) checkup() lease.Checkup {
 	d := l.db
-	return lease.Checkup{
-		Settings: d.settings(pgstore.Lease, d.poolingOfLeases),
+	return d.Checkup(pgstore.SetUp{Kind: pgstore.Lease, Tenants: d.prepares, Pooler: d.poolingOfLeases}, lease.Checkup{
 		NewDriver: func(set option.Set) (lease.Driver, error) {
 			own := newListener(d)
 			return &leases{pgstore.NewLeases(d.ForCheck(), own, set), own}, nil
@@ -39,8 +36,8 @@ func (l *leases) checkup() lease.Checkup {
 			its, ok := contender.(*leases)
 			return ok && its.Works()
 		},
-		WakeFix: "give the Locker a pool that connects to the server directly, because a pooler passes on no LISTEN",
-	}
+		WakeFix: "connect to the server directly, because a pooler passes on no LISTEN",
+	})
 }
 
 func (d *database) poolingOfLeases(ctx context.Context) (pgstore.Pooling, error) {
@@ -61,11 +58,17 @@ func (s *sessions) checkup() lease.Checkup {
 		kind = pgstore.Row
 	}
 	// The contenders share their idle sessions. Each attempt has a session of its own all the same.
-	contenders := twoAtOnce{newSessionDriver(s.db, s.method, s.ttl), make(chan struct{}, 2)}
-	return lease.Checkup{
-		Settings:  s.db.settings(kind, s.pooling),
+	contenders := newSessionDriver(s.db, s.method, s.ttl)
+	contenders.AwaitConnections(pgstore.IsFull)
+	return s.db.Checkup(pgstore.SetUp{Kind: kind, Tenants: s.db.prepares, Pooler: s.pooling}, lease.Checkup{
 		NewDriver: func(option.Set) (lease.Driver, error) { return contenders, nil },
-	}
+		Explain: func(_ context.Context, err error) (a checkup.Answer) {
+			if errors.Is(err, errTransactionPooling) { // it may look like a broken connection
+				a = checkup.Failure(errTransactionPooling.Error(), "use NewLease, or connect to the server directly")
+			}
+			return a
+		},
+	})
 }
 
 // pooling opens a session, as an attempt would, while the pool has a connection, too.
@@ -74,7 +77,9 @@ func (s *sessions) pooling(ctx context.Context) (pgstore.Pooling, error) {
 	if err != nil {
 		return ofPool, err
 	}
-	c, err := s.db.openSession(ctx, s.method, min(s.ttl, 10*time.Second)) // it waits this long for a full pooler
+	c, err := sqlkit.AwaitConnection(ctx, pgstore.IsFull, func() (*conn, error) {
+		return s.db.openSession(ctx, s.method, min(s.ttl, 10*time.Second)) // it waits this long for a full pooler
+	})
 	switch {
 	case errors.Is(err, errTransactionPooling):
 		return pgstore.TransactionPooler, nil
@@ -88,21 +93,4 @@ func (s *sessions) pooling(ctx context.Context) (pgstore.Pooling, error) {
 		return pgstore.SuitablePooler, c.Close(ctx)
 	}
 	return pgstore.NoPooler, c.Close(ctx)
-}
-
-// twoAtOnce keeps the races of the trial from opening a connection for each contender.
-type twoAtOnce struct {
-	*sessions
-	trying chan struct{}
-}
-
-// Try implements lease.Driver.
-func (t twoAtOnce) Try(ctx context.Context, r lease.Request) (lease.Grant, error) {
-	select {
-	case t.trying <- struct{}{}:
-	case <-ctx.Done():
-		return lease.Grant{}, lease.Definite(ctx.Err())
-	}
-	defer func() { <-t.trying }()
-	return t.sessions.Try(ctx, r)
 }

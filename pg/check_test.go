@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testpg"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
@@ -34,20 +35,20 @@ func TestCheck(t *testing.T) {
 func TestCheckBehindAPooler(t *testing.T) {
 	t.Parallel()
 	db := database(t)
-	behind := func(t *testing.T, style string, settings ...string) testpg.Findings {
+	behind := func(t *testing.T, style string, settings ...string) testlock.Findings {
 		t.Parallel()
-		return testpg.Check(t, locker(t, style, connect(t, testserver.PgBouncer(t, db, settings...).URL(), noCancel), fencelock.Prefix(t.Name())))
+		return testlock.Check(t, locker(t, style, connect(t, testserver.PgBouncer(t, db, settings...).URL(), noCancel), fencelock.Prefix(t.Name())))
 	}
 	for _, style := range sessionStyles {
 		t.Run(style+" in transaction mode", func(t *testing.T) {
 			all := behind(t, style)
-			all.Require(t, "trial", fencelock.LevelFailure, "use NewLease")
+			all.Require(t, "trial", fencelock.LevelUnknown, "pooler")
 			all.Require(t, "pooler", fencelock.LevelFailure, "pool_mode = session")
-			all.Require(t, "tables", fencelock.LevelOK, "")
+			all.Require(t, "tables", fencelock.LevelOK)
 		})
 		t.Run(style+" in session mode", func(t *testing.T) {
 			all := behind(t, style, "pool_mode=session")
-			all.Require(t, "trial", fencelock.LevelOK, "")
+			all.Require(t, "trial", fencelock.LevelOK)
 			all.Require(t, "pooler", fencelock.LevelOK, "there is a pooler")
 		})
 	}
@@ -56,7 +57,7 @@ func TestCheckBehindAPooler(t *testing.T) {
 			t.Skip("long: make test-long runs it")
 		}
 		all := behind(t, "lease")
-		all.Require(t, "trial", fencelock.LevelOK, "")
+		all.Require(t, "trial", fencelock.LevelOK)
 		all.Require(t, "pooler", fencelock.LevelOK, "there is a pooler")
 		all.Require(t, "wake-up", fencelock.LevelWarning, "LISTEN")
 	})
@@ -74,9 +75,9 @@ func TestCheckOfSessionLocksLooksAtTheirTables(t *testing.T) {
 	db := database(t)
 	pool := connect(t, db.URL())
 	db.Exec("ALTER TABLE fencelock_epoch SET LOGGED")
-	testpg.Check(t, locker(t, "advisory", pool)).Require(t, "tables", fencelock.LevelWarning, "SET UNLOGGED")
+	testlock.Check(t, locker(t, "advisory", pool)).Require(t, "tables", fencelock.LevelWarning, "SET UNLOGGED")
 	db.Exec("DROP TABLE fencelock_rows")
-	testpg.Check(t, locker(t, "row", pool)).Require(t, "tables", fencelock.LevelFailure, "missing")
+	testlock.Check(t, locker(t, "row", pool)).Require(t, "tables", fencelock.LevelFailure, "missing")
 }
 
 func TestCheckAsksAboutTenants(t *testing.T) {
@@ -84,12 +85,9 @@ func TestCheckAsksAboutTenants(t *testing.T) {
 	db := tenants(t)
 	findings, err := open(t, connect(t, db.URL(), perTenant)).Check(asTenant(t, "a"))
 	require.NoError(t, err)
-	all := testpg.Findings{}
-	for _, f := range findings {
-		all[f.ID] = f
-	}
+	all := testlock.Findings(findings)
 	all.Require(t, "schemas", fencelock.LevelUnknown, "3 schemas")
-	all.Require(t, "trial", fencelock.LevelOK, "")
+	all.Require(t, "trial", fencelock.LevelOK)
 	require.Empty(t, db.Strings("SELECT name FROM public.fencelock_locks"), "the trial runs in the caller's schema")
 }
 
@@ -103,7 +101,7 @@ func TestCheckLeavesRoomInASmallPool(t *testing.T) {
 				c.MaxConns = 2
 				c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { opened.Add(1); return nil }
 			})
-			testpg.Check(t, locker(t, style, pool, fencelock.TTL(time.Hour))).Require(t, "trial", fencelock.LevelOK, "")
+			testlock.Check(t, locker(t, style, pool, fencelock.TTL(time.Hour))).Require(t, "trial", fencelock.LevelOK)
 			require.EqualValues(t, 1, pool.Stat().NewConnsCount(), "the other connection was never needed")
 			require.LessOrEqual(t, opened.Load(), int64(7), "that one, one to look for a pooler, and those of the trial")
 		})

@@ -17,6 +17,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 // Session is a connection that only we use. Its methods are called one at a time. Only Close may be called at any
@@ -67,6 +68,14 @@ var ErrBusy = errors.New("no session is available at the moment")
 // new session has no lock. If open fails, it leaves no connection behind.
 func New(ttl time.Duration, open func(ctx context.Context) (Session, error)) *Driver {
 	return &Driver{open: open, ttl: ttl, uses: make(map[string]*use)}
+}
+
+// AwaitConnections makes d wait for a session while the server is full. Call it before d is used.
+func (d *Driver) AwaitConnections(isFull func(error) bool) {
+	open := d.open
+	d.open = func(ctx context.Context) (Session, error) {
+		return sqlkit.AwaitConnection(ctx, isFull, func() (Session, error) { return open(ctx) })
+	}
 }
 
 // Try implements lease.Driver.

@@ -1,15 +1,19 @@
 package testpg
 
 import (
+	"context"
 	"crypto/rand"
 	"database/sql"
 	"fmt"
 	"net/url"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -22,33 +26,6 @@ import (
 // Open returns a Locker on a pool of its own. Both end with the test.
 type Open func(t testing.TB, url string, opts ...fencelock.Option) fencelock.Locker
 
-// Findings is the result of a Check, by id.
-type Findings map[string]fencelock.Finding
-
-// Check returns the findings of a Locker, which must be complete.
-func Check(t testing.TB, l fencelock.Locker) Findings {
-	t.Helper()
-	checker, ok := l.(fencelock.Checker)
-	require.True(t, ok)
-	list, err := checker.Check(testlock.Long(t))
-	require.NoError(t, err)
-	all := Findings{}
-	for _, f := range list {
-		require.NotContains(t, all, f.ID)
-		require.Equal(t, f.Level == fencelock.LevelOK, f.Fix == "", f)
-		all[f.ID] = f
-	}
-	return all
-}
-
-// Require fails the test unless a finding has this level, and text in its message or fix.
-func (all Findings) Require(t testing.TB, id string, level fencelock.Level, text string) fencelock.Finding {
-	t.Helper()
-	require.Equal(t, level, all[id].Level, "%s of %q", id, all)
-	require.Contains(t, all[id].String(), text)
-	return all[id]
-}
-
 const (
 	ok      = fencelock.LevelOK
 	unknown = fencelock.LevelUnknown
@@ -59,14 +36,18 @@ const (
 // RunCheck tests the Check and List of a kind of Locker, on servers that are set up wrongly.
 func RunCheck(t *testing.T, open Open) {
 	for name, test := range map[string]func(*testing.T){
-		"ASoundSetUpIsVerified": open.aSoundSetUpIsVerified,
-		"Tables":                open.findsTables,
-		"Rights":                open.findsRights,
-		"SchemasPruneAndFsync":  open.findsSchemasPruneAndFsync,
-		"Standbys":              open.findsStandbys,
-		"Version":               open.findsVersion,
-		"Refusals":              open.reportsRefusals,
-		"ListPages":             open.listsPageByPage,
+		"FixesOfPersistenceLast": open.fixesOfPersistenceLast,
+		"Tables":                 open.findsTables,
+		"Rights":                 open.findsRights,
+		"SchemasAndOldRows":      open.findsSchemasAndOldRows,
+		"FixesOfFailoverLast":    open.fixesOfFailoverLast,
+		"SeveralStandbys":        open.findsSeveralStandbys,
+		"LogicalConsumer":        open.findsALogicalConsumer,
+		"Version":                open.findsVersion,
+		"Refusals":               open.reportsRefusals,
+		"OneCutConnection":       open.oneCutConnectionIsNoFailure,
+		"FiftyAtOnce":            open.fiftyChecksFitIntoADefaultServer,
+		"ListPages":              open.listsPageByPage,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -75,34 +56,89 @@ func RunCheck(t *testing.T, open Open) {
 	}
 }
 
-func (open Open) aSoundSetUpIsVerified(t *testing.T) {
-	db := testserver.StartPostgres(t, "fsync=on")
-	createTables(t, db)
-	l := open(t, db.URL())
-	all := Check(t, l)
-	for _, id := range []string{"trial", "version", "read-only", "persistence", "failover", "pool", "pooler", "schemas", "tables", "rights", "prune"} {
-		all.Require(t, id, ok, "")
-		delete(all, id)
+func (open Open) check(t testing.TB, address string, opts ...fencelock.Option) testlock.Findings {
+	t.Helper()
+	return testlock.Check(t, open(t, address, opts...))
+}
+
+var statementInFix = regexp.MustCompile(`(ALTER|GRANT|SELECT) [^;]*;`)
+
+// apply runs the statements of a fix as a superuser, each by itself as with psql -c.
+func apply(t testing.TB, db *testserver.Postgres, f fencelock.Finding) {
+	t.Helper()
+	statements := statementInFix.FindAllString(f.Fix, -1)
+	require.NotEmpty(t, statements, f)
+	require.NotContains(t, f.Fix, "; SELECT", "somebody would paste two statements into one psql -c")
+	for _, s := range statements {
+		db.Exec(s)
 	}
-	require.Empty(t, all)
-	Check(t, l)
-	require.Equal(t, []string{"2|0"}, db.Strings("SELECT count(*), count(owner) FROM fencelock_locks"), "the records of two checks")
+}
+
+// awaitSetting waits until new sessions have a setting.
+func awaitSetting(t testing.TB, db *testserver.Postgres, name, value string) {
+	t.Helper()
+	testlock.Eventually(t, func() bool { return db.Strings("SHOW " + name)[0] == value }, name+" is "+value)
+}
+
+func setSystem(t testing.TB, db *testserver.Postgres, name, value string) {
+	t.Helper()
+	db.Exec("ALTER SYSTEM SET " + name + " = '" + value + "'")
+	db.Exec("SELECT pg_reload_conf()")
+	awaitSetting(t, db, name, value)
+}
+
+// addForeignData returns a function that requires the data to be intact.
+func addForeignData(t testing.TB, db *testserver.Postgres) (requireIntact func()) {
+	db.Exec("CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
+	return func() {
+		t.Helper()
+		require.Equal(t, []string{"1000|500500"}, db.Strings("SELECT count(*), sum(id) FROM orders"))
+	}
+}
+
+func (open Open) fixesOfPersistenceLast(t *testing.T) {
+	db := testserver.StartPostgres(t)
+	createTables(t, db)
+	requireIntact := addForeignData(t, db)
+	setSystem(t, db, "full_page_writes", "off")
+	for _, setting := range []string{"fsync", "full_page_writes"} {
+		apply(t, db, open.check(t, db.URL()).Require(t, "persistence", warning, setting+" is off"))
+		awaitSetting(t, db, setting, "on")
+	}
+	if !testing.Short() {
+		db.Restart()
+	}
+	requireIntact()
+	all := open.check(t, db.URL())
+	all.RequireOnly(t)
+	for _, id := range strings.Fields("trial version read-only persistence failover pool pooler schemas tables rights prune") {
+		all.Require(t, id, ok)
+	}
+	require.Len(t, all, 11)
+	require.Equal(t, []string{"2|0"}, db.Strings("SELECT count(*), count(owner) FROM fencelock_locks"), "the records of three checks")
 }
 
 func (open Open) findsTables(t *testing.T) {
 	db := newDatabase(t)
-	all := Check(t, open(t, db.URL(), pg.TablePrefix("missing_")))
-	all.Require(t, "tables", failure, "Migrate")
-	all.Require(t, "trial", failure, "Migrate")
+	all := open.check(t, db.URL(), pg.TablePrefix("missing_"))
+	all.Require(t, "tables", failure, "fencelock migrate")
+	all.Require(t, "trial", unknown, "tables")
 
 	l := open(t, db.URL())
-	db.Exec("ALTER TABLE fencelock_fences SET UNLOGGED")
-	db.Exec(Check(t, l).Require(t, "tables", warning, "unlogged").Fix)
-	require.Equal(t, []string{"p"}, db.Strings("SELECT relpersistence FROM pg_class WHERE relname = 'fencelock_fences'"))
+	db.Exec("INSERT INTO fencelock_fences VALUES ('k', 'k', 7, 0); ALTER TABLE fencelock_fences SET UNLOGGED")
+	apply(t, db, testlock.Check(t, l).Require(t, "tables", warning, "unlogged"))
+	for _, table := range []string{"fencelock_fences", "fencelock_locks"} {
+		db.Exec("ALTER TABLE " + table + " DROP CONSTRAINT " + table + "_pkey")
+		db.Exec("CREATE UNIQUE INDEX ON " + table + " (key, name)")
+		apply(t, db, testlock.Check(t, l).Require(t, "tables", failure, "primary key", table))
+	}
+	testlock.Check(t, l).Require(t, "tables", ok)
+	require.Equal(t, []string{"7"}, db.Strings("SELECT claimed FROM fencelock_fences"))
+
 	db.Exec("DROP TABLE fencelock_fences")
-	Check(t, l).Require(t, "tables", warning, "missing")
+	testlock.Check(t, l).Require(t, "tables", warning, "missing")
 	db.Exec("ALTER TABLE fencelock_locks DROP COLUMN cancelled")
-	Check(t, l).Require(t, "tables", failure, "earlier format")
+	testlock.Check(t, l).Require(t, "tables", failure, "earlier format")
 }
 
 func (open Open) findsRights(t *testing.T) {
@@ -113,62 +149,34 @@ func (open Open) findsRights(t *testing.T) {
 	require.NoError(t, err)
 	address.User = url.UserPassword(role, "a-secret")
 	l := open(t, address.String())
-	db.Exec("GRANT SELECT, INSERT ON fencelock_locks TO " + role)
-	all := Check(t, l)
+	db.Exec("GRANT SELECT, INSERT, UPDATE ON fencelock_fences TO " + role)
+	all := testlock.Check(t, l)
 	require.NotContains(t, fmt.Sprint(all), "a-secret")
-	all.Require(t, "trial", failure, "permission denied")
-	db.Exec(all.Require(t, "rights", failure, "fencelock_locks").Fix)
-	all = Check(t, l)
+	require.NotContains(t, fmt.Sprint(all), "locks do not work")
+	all.Require(t, "trial", unknown, "rights")
+	all.Require(t, "tables", ok)
+	apply(t, db, all.Require(t, "rights", failure, "may fence", "fencelock_locks"))
+	all = testlock.Check(t, l)
 	all.Require(t, "rights", ok, role)
-	all.Require(t, "trial", ok, "")
+	all.Require(t, "trial", ok)
 	db.Exec("REVOKE UPDATE ON fencelock_fences FROM " + role)
-	Check(t, l).Require(t, "rights", warning, "fence")
+	testlock.Check(t, l).Require(t, "rights", warning, "fence")
 
-	db.Exec(Check(t, open(t, address.String(), pg.Schema("closed"))).Require(t, "rights", failure, "GRANT USAGE").Fix)
+	apply(t, db, open.check(t, address.String(), pg.Schema("closed")).Require(t, "rights", failure, "GRANT USAGE"))
+	open.check(t, address.String(), pg.Schema("closed")).Require(t, "tables", failure, "missing")
 }
 
-func (open Open) findsSchemasPruneAndFsync(t *testing.T) {
+func (open Open) findsSchemasAndOldRows(t *testing.T) {
 	db := newDatabase(t)
 	db.Exec(`CREATE SCHEMA staging; CREATE TABLE staging.fencelock_locks (LIKE fencelock_locks);
 		INSERT INTO fencelock_locks (key, name) SELECT sha256(n::text::bytea), n FROM generate_series(1, 1500) n`)
-	all := Check(t, open(t, db.URL()))
-	all.Require(t, "schemas", warning, "public, staging")
+	all := open.check(t, db.URL())
+	require.NotContains(t, all.Require(t, "schemas", warning, "public, staging").Fix, "drop", "they may guard data")
 	all.Require(t, "prune", warning, "1500")
-	if db.Strings("SHOW fsync")[0] == "off" { // as on every server that the tests start
-		all.Require(t, "persistence", warning, "fsync")
-	}
 	db.Exec("DELETE FROM fencelock_locks WHERE token = 0")
-	all = Check(t, open(t, db.URL(), pg.Schema("public")))
+	all = open.check(t, db.URL(), pg.Schema("public"))
 	all.Require(t, "schemas", ok, "public")
 	all.Require(t, "prune", ok, "delete 0")
-}
-
-func (open Open) findsStandbys(t *testing.T) {
-	skipIfShort(t)
-	pair := testserver.PostgresPair(t)
-	primary := pair.Primary
-	createTables(t, primary)
-	pair.WaitSynced()
-	standby := open(t, pair.Standby.URL())
-	all := Check(t, standby)
-	all.Require(t, "read-only", failure, "primary")
-	all.Require(t, "trial", failure, "")
-	Check(t, open(t, primary.URL())).Require(t, "failover", warning, "synchronous_standby_names")
-
-	primary.Exec("ALTER SYSTEM SET synchronous_standby_names = 'walreceiver'")
-	primary.Exec("SELECT pg_reload_conf()")
-	testlock.Eventually(t, func() bool { return primary.Strings("SELECT sync_state FROM pg_stat_replication")[0] == "sync" }, "the standby is synchronous")
-	l := open(t, primary.URL())
-	Check(t, l).Require(t, "failover", ok, "wait for the standby")
-	Check(t, open(t, primary.URL()+"&synchronous_commit=local")).Require(t, "failover", warning, "local")
-
-	// A replication connection stands in for a second standby.
-	second, err := pgx.Connect(t.Context(), strings.Replace(primary.URL(), "fencelock@", "postgres@", 1)+"&replication=database&application_name=second")
-	require.NoError(t, err)
-	defer func() { _ = second.Close(t.Context()) }()
-	Check(t, l).Require(t, "failover", unknown, "2 standbys")
-	primary.Exec("GRANT pg_read_all_stats TO fencelock")
-	Check(t, l).Require(t, "failover", warning, "1 of 2 standbys")
 }
 
 // A function of ours stands in for an old server: it comes before pg_catalog on the search_path.
@@ -176,19 +184,56 @@ func (open Open) findsVersion(t *testing.T) {
 	db := newDatabase(t)
 	db.Exec(`CREATE FUNCTION current_setting(name text) RETURNS text LANGUAGE sql AS
 		$$ SELECT CASE name WHEN 'server_version_num' THEN '130022' ELSE pg_catalog.current_setting(name) END $$`)
-	Check(t, open(t, db.URL()+"&search_path=public,pg_catalog")).Require(t, "version", failure, "PostgreSQL 13")
+	open.check(t, db.URL()+"&search_path=public,pg_catalog").Require(t, "version", failure, "PostgreSQL 13")
 }
 
 func (open Open) reportsRefusals(t *testing.T) {
 	db := newDatabase(t)
 	db.Exec("REVOKE SELECT ON pg_stat_replication FROM PUBLIC")
-	all := Check(t, open(t, db.URL()))
+	all := open.check(t, db.URL())
 	all.Require(t, "failover", unknown, "permission denied")
-	all.Require(t, "tables", ok, "")
+	all.Require(t, "tables", ok)
 
 	checker, _ := open(t, strings.Replace(db.URL(), "/fencelock_", "/nowhere_", 1)).(fencelock.Checker)
 	_, err := checker.Check(t.Context())
 	require.ErrorContains(t, err, "does not exist", "a login that fails is no finding")
+}
+
+func (open Open) oneCutConnectionIsNoFailure(t *testing.T) {
+	skipIfShort(t)
+	db := newDatabase(t)
+	r := newRelay(t, db.Addr())
+	open.check(t, db.Via(r.addr()))
+	for n := len(r.reset(nil)); n > 0; n -= 5 {
+		t.Run(fmt.Sprint("request ", n), func(t *testing.T) {
+			r.reset(only(n, lostReply))
+			checker, _ := open(t, db.Via(r.addr())).(fencelock.Checker)
+			findings, _ := checker.Check(testlock.Long(t)) // an error proves nothing, and says so
+			require.NotContains(t, fmt.Sprint(findings), failure)
+		})
+	}
+}
+
+func (open Open) fiftyChecksFitIntoADefaultServer(t *testing.T) {
+	skipIfShort(t)
+	db := testserver.StartPostgres(t, "max_connections=100")
+	createTables(t, db)
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(cancel)
+	db.Exec("ALTER ROLE fencelock CONNECTION LIMIT 0") // so that all have to wait, and begin together
+	for range 50 {
+		checker, _ := open(t, db.URL()).(fencelock.Checker)
+		checks.Go(func() {
+			findings, err := checker.Check(ctx)
+			findings = slices.DeleteFunc(findings, func(f fencelock.Finding) bool { return f.Level == ok || f.ID == "persistence" })
+			assert.NoError(t, err)
+			assert.Empty(t, findings)
+		})
+	}
+	testlock.Eventually(t, func() bool { return strings.Contains(db.Log(), "too many connections") }, "a check is refused")
+	db.Exec("ALTER ROLE fencelock CONNECTION LIMIT -1")
 }
 
 func (open Open) listsPageByPage(t *testing.T) {
@@ -219,22 +264,22 @@ func (open Open) listsPageByPage(t *testing.T) {
 
 func (d Driver) checkLooksAtThePool(t *testing.T) {
 	server := newDatabase(t)
-	check := func(address string, size int) (Findings, sql.DBStats) {
+	check := func(address string, size int) (testlock.Findings, sql.DBStats) {
 		db := d.open(t, address)
 		l, err := pgsql.NewLease(db)
 		l = testlock.Open(t, l, err)
 		db.SetMaxOpenConns(size)
-		return Check(t, l), db.Stats()
+		return testlock.Check(t, l), db.Stats()
 	}
 	all, _ := check(server.URL(), 1)
 	all.Require(t, "pool", failure, "SetMaxOpenConns")
 	all, stats := check(server.URL(), 2)
-	all.Require(t, "trial", ok, "")
+	all.Require(t, "trial", ok)
 	all.Require(t, "pooler", unknown, "no connection to spare")
 	require.Equal(t, 1, stats.OpenConnections, "the other connection was never needed")
 
 	all, _ = check(testserver.PgBouncer(t, server).URL()+d.Pooler, 6)
-	all.Require(t, "trial", ok, "")
+	all.Require(t, "trial", ok)
 	all.Require(t, "pooler", ok, "one piece")
 	all, _ = check(testserver.PgBouncer(t, server, "pool_mode=session").URL(), 6)
 	all.Require(t, "pooler", ok, "none in transaction mode")

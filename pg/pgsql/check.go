@@ -9,16 +9,18 @@ import (
 	"github.com/fencelock/fencelock/internal/pgstore"
 )
 
-// Check tries the locks out, and looks at the server, the tables, the role's rights, the pool and the
-// pooler; see [fencelock.Checker]. docs/postgres.md lists the findings. If the pool has a limit, Check
-// uses at most half of its connections at a time.
+// Check tries the locks out, and looks at the server, the tables, the role's privileges, the pool and
+// the pooler; see [fencelock.Checker]. The ids of its findings are trial, latency, pooler, version,
+// read-only, persistence, failover, pool, schemas, tables, rights and prune. It writes nothing on a
+// standby or a logical subscriber.
+//
+// It uses two connections of the pool, and at most half of them. If the server is full, it waits for
+// a connection.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
-	store := l.store.ForCheck()
-	return l.engine.Check(ctx, lease.Checkup{
-		Settings: func(ctx context.Context) ([]fencelock.Finding, error) {
-			return store.Settings(ctx, pgstore.SetUp{Kind: pgstore.Lease})
+	return l.engine.Check(ctx, l.store.Checkup(pgstore.SetUp{Kind: pgstore.Lease}, lease.Checkup{
+		NewDriver: func(set option.Set) (lease.Driver, error) {
+			return pgstore.NewLeases(l.store.ForCheck(), nil, set), nil
 		},
-		NewDriver: func(set option.Set) (lease.Driver, error) { return pgstore.NewLeases(store, nil, set), nil },
-		Polls:     true,
-	})
+		Polls: true,
+	}))
 }

@@ -1,0 +1,108 @@
+package testpg
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// awaitSenders waits until the primary streams to these, such as "walreceiver|sync".
+func awaitSenders(t testing.TB, primary *testserver.Postgres, want ...string) {
+	t.Helper()
+	testlock.Eventually(t, func() bool {
+		return slices.Equal(want, primary.Strings("SELECT application_name, sync_state FROM pg_stat_replication ORDER BY 1"))
+	}, fmt.Sprint("the primary streams to ", want))
+}
+
+func (open Open) fixesOfFailoverLast(t *testing.T) {
+	pair := testserver.PostgresPair(t, "cluster_name=15/main") // as on Debian; it is the standby's name
+	primary := pair.Primary
+	createTables(t, primary)
+	requireIntact := addForeignData(t, primary)
+	primary.Exec("ALTER DATABASE fencelock SET synchronous_commit = local")
+	f := open.check(t, primary.URL()).Require(t, "failover", warning, "15/main", "every client")
+	require.NotContains(t, f.Fix, "*")
+	apply(t, primary, f)
+	awaitSenders(t, primary, "15/main|sync")
+	apply(t, primary, open.check(t, primary.URL()).Require(t, "failover", warning, "synchronous_commit = local"))
+	if testing.Short() {
+		return
+	}
+	primary.Restart()
+	awaitSenders(t, primary, "15/main|sync")
+	requireIntact()
+	open.check(t, primary.URL()).Require(t, "failover", ok, "commits wait")
+
+	pair.WaitSynced()
+	all := open.check(t, pair.Standby.URL())
+	all.Require(t, "read-only", failure, "primary")
+	all.RequireOnly(t, "failure read-only", "unknown trial")
+
+	pair.Link.Cut()
+	awaitSenders(t, primary)
+	all = open.check(t, primary.URL())
+	all.Require(t, "failover", failure, "15/main", "hangs")
+	all.Require(t, "trial", unknown, "failover")
+
+	setSystem(t, primary, "synchronous_standby_names", "")
+	primary.Exec("SELECT pg_create_physical_replication_slot('absent')")
+	open.check(t, primary.URL()).Require(t, "failover", unknown, "absent")
+}
+
+func (open Open) findsSeveralStandbys(t *testing.T) {
+	skipIfShort(t)
+	primary := testserver.PostgresPair(t).Primary
+	createTables(t, primary)
+	setSystem(t, primary, "synchronous_standby_names", "walreceiver")
+	// A replication connection stands in for a second standby.
+	second, err := pgx.Connect(t.Context(), strings.Replace(primary.URL(), "fencelock@", "postgres@", 1)+"&replication=database&application_name=second")
+	require.NoError(t, err)
+	defer func() { _ = second.Close(t.Context()) }()
+	l := open(t, primary.URL())
+	testlock.Check(t, l).Require(t, "failover", warning, `'FIRST 2 ("second", "walreceiver")'`)
+	setSystem(t, primary, "synchronous_standby_names", `ANY 1 (WalReceiver, "second")`)
+	testlock.Check(t, l).Require(t, "failover", unknown, "2 standbys")
+	setSystem(t, primary, "synchronous_standby_names", "2 (walreceiver, third)")
+	testlock.Check(t, l).Require(t, "failover", failure, "third")
+}
+
+func (open Open) findsALogicalConsumer(t *testing.T) {
+	skipIfShort(t)
+	pair, subscriber := testserver.PostgresPair(t, "wal_level=logical"), testserver.StartPostgres(t)
+	primary := pair.Primary
+	createTables(t, primary)
+	createTables(t, subscriber)
+	pair.Link.Cut() // so that the consumer connects first
+	awaitSenders(t, primary)
+	_, port, err := net.SplitHostPort(primary.Addr())
+	require.NoError(t, err)
+	primary.Exec("CREATE PUBLICATION locks FOR TABLE fencelock_locks")
+	subscriber.Exec("CREATE SUBSCRIPTION consumer CONNECTION 'host=127.0.0.1 user=postgres dbname=fencelock port=" + port +
+		"' PUBLICATION locks WITH (copy_data = false)")
+
+	all := open.check(t, subscriber.URL())
+	require.Empty(t, subscriber.Strings("SELECT name FROM fencelock_locks"), "the same rows from the primary would stop the subscription")
+	all.Require(t, "read-only", warning, "subscription")
+	all.Require(t, "trial", unknown, "read-only")
+
+	setSystem(t, primary, "synchronous_standby_names", "*")
+	awaitSenders(t, primary, "consumer|sync")
+	pair.Link.Heal()
+	testlock.Eventually(t, func() bool {
+		return len(primary.Strings("SELECT FROM pg_stat_replication WHERE sync_state <> 'async'")) == 2
+	}, "one is sync, and the other potential")
+	l := open(t, primary.URL())
+	testlock.Check(t, l).Require(t, "failover", unknown, "consumer")
+	primary.Exec("GRANT pg_read_all_stats TO fencelock")
+	apply(t, primary, testlock.Check(t, l).Require(t, "failover", warning, "consumer"))
+	awaitSenders(t, primary, "consumer|async", "walreceiver|sync")
+	testlock.Check(t, l).Require(t, "failover", ok)
+}
