@@ -57,7 +57,7 @@ func serve(ctx context.Context) (err error) {
 	if s.pool, err = s.db.DB(); err != nil {
 		return err
 	}
-	defer s.pool.Close()
+	defer func() { err = errors.Join(err, s.pool.Close()) }()
 	if err = pgsql.Migrate(ctx, s.pool); err != nil {
 		return err
 	}
