@@ -2,14 +2,18 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -19,7 +23,7 @@ const (
 )
 
 // Check tries the locks out, and asks each endpoint of the client about its member. See
-// [fencelock.Checker]. Beside those of the trial, the findings are:
+// [fencelock.Checker]. Beside trial, latency and wake-up, the findings are:
 //
 //   - version: a member has a version that can end a lease although it was renewed.
 //   - alarms: the cluster has raised an alarm, such as NOSPACE.
@@ -32,30 +36,59 @@ const (
 // auto-compaction nor the client's keepalive settings.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	return l.engine.Check(ctx, lease.Checkup{
-		Settings: l.checkSettings,
-		WakeFix:  "let etcd's watch streams through any proxy between the client and the members",
+		Survey:      l.checkCluster,
+		Interrupted: func(err error) bool { return isTemporary(err) || code(err) == codes.DeadlineExceeded },
+		Explain:     l.explainTrial,
+		WakeFix:     "let etcd's watch streams through any proxy between the client and the members",
 	})
 }
 
-func (l *Locker) checkSettings(ctx context.Context) ([]fencelock.Finding, error) {
+func (l *Locker) checkCluster(ctx context.Context) (checkup.Report, error) {
 	s, err := takeSurvey(ctx, l.driver.client)
 	if err != nil {
-		return nil, err
+		return checkup.Report{}, err
 	}
-	return []fencelock.Finding{checkVersion(s), checkAlarms(s), checkQuota(s), checkMembers(s), checkTTL(s, l.ttl)}, nil
+	return checkup.Run(ctx,
+		checkup.Known(checkup.Trial, checkLogin(s)),
+		checkup.Known("version", checkVersion(s)),
+		checkup.Known("alarms", checkAlarms(s)),
+		checkup.Known("quota", checkQuota(s)),
+		checkup.Known("members", checkMembers(s)),
+		checkup.Known("ttl", checkTTL(s, l.ttl)))
 }
 
-func verified(id, message string) fencelock.Finding {
-	return fencelock.Finding{ID: id, Level: fencelock.LevelOK, Message: message}
+func (l *Locker) explainTrial(_ context.Context, err error) checkup.Answer {
+	if !isDenied(err) {
+		return checkup.Answer{}
+	}
+	keys := strings.ReplaceAll(escape(l.engine.Key("fencelock-check/")), "'", `'\''`)
+	return checkup.Forbidden(err, "for a ROLE of the user, run `etcdctl role grant-permission --prefix ROLE readwrite '"+keys+"'`; "+
+		"the keys of your locks need the same permission")
 }
 
-// untold is the finding about something that no member has told us.
-func untold(s survey, id, what, fix string) fencelock.Finding {
+func checkLogin(s survey) checkup.Answer {
+	if len(s.answers) > 0 || !errors.Is(s.refusal, rpctypes.ErrUserEmpty) && !errors.Is(s.refusal, rpctypes.ErrAuthFailed) {
+		return checkup.Answer{}
+	}
+	return checkup.Failure("etcd refuses the client, so locks do not work: "+s.refusal.Error(),
+		"give the client the name and the password of an etcd user").EndSurvey()
+}
+
+// untold is the answer about something that no member has told us.
+func untold(s survey, what, fix string) checkup.Answer {
 	message := "etcd does not tell " + what
 	if s.refusal != nil {
 		message += ": " + s.refusal.Error()
 	}
-	return fencelock.Finding{ID: id, Level: fencelock.LevelUnknown, Message: message, Fix: fix}
+	return checkup.Unknown(message, fix)
+}
+
+// okOnMembers says that something is verified only for the members that have told their status.
+func okOnMembers(s survey, message string) checkup.Answer {
+	if s.silence != nil || len(s.voters) == 0 || s.reached() < len(s.voters) {
+		message += ", on the members that have answered"
+	}
+	return checkup.OK(message)
 }
 
 // version is major, minor and patch.
@@ -73,130 +106,117 @@ func (v version) endsRenewedLeases() bool {
 	return v.before(version{3, 4, 31}) || !v.before(version{3, 5, 0}) && v.before(version{3, 5, 13})
 }
 
-func checkVersion(s survey) fencelock.Finding {
+func checkVersion(s survey) checkup.Answer {
 	const wanted = "3.4.31 or later, but not 3.5.0 to 3.5.12"
 	var versions []string
 	known := len(s.answers) > 0
 	for _, a := range s.answers {
 		v, ok := parseVersion(a.status.Version)
 		if ok && v.endsRenewedLeases() {
-			return fencelock.Finding{
-				ID: "version", Level: fencelock.LevelWarning,
-				Message: fmt.Sprintf("%s runs etcd %s, where a leader that has hung can end leases that were renewed, "+
-					"so there can be two holders", a.endpoint, a.status.Version),
-				Fix: "upgrade all members to " + wanted,
-			}
+			return checkup.Warning(fmt.Sprintf("%s runs etcd %s, where a leader that has hung can end leases that were renewed, "+
+				"so there can be two holders", a.endpoint, a.status.Version), "upgrade the members, one at a time, to "+wanted)
 		}
 		versions, known = append(versions, a.status.Version), known && ok
 	}
 	if !known {
-		return untold(s, "version", "its version", "see that etcdctl endpoint status --cluster shows "+wanted)
+		return untold(s, "its version", "see that `etcdctl endpoint status --cluster` shows "+wanted)
 	}
 	slices.Sort(versions)
-	return verified("version", "etcd "+strings.Join(slices.Compact(versions), ", "))
+	return okOnMembers(s, "etcd "+strings.Join(slices.Compact(versions), ", "))
 }
 
-func checkAlarms(s survey) fencelock.Finding {
+const autoCompaction = "--auto-compaction-retention=1h"
+
+// spaceFix frees the space of the history. Auto-compaction alone would take an hour to free any.
+func spaceFix(a answer, lastCommand string) string {
+	const patiently = " --command-timeout=10m" // the default is 5 s
+	return fmt.Sprintf("run `etcdctl compact --physical %d%s; etcdctl defrag --cluster%[2]s%s`. ", a.status.Header.GetRevision(), patiently, lastCommand) +
+		"That drops the history of all keys, so watchers that lag must start again, and it blocks each member in turn. " +
+		"To make it last, add " + autoCompaction + " to the flags of each member, and restart them one at a time. " +
+		"If the current keys need the space, also raise --quota-backend-bytes"
+}
+
+// raises reports whether the status of a member has this alarm.
+func (a answer) raises(alarm pb.AlarmType) bool {
+	return strings.Contains(strings.Join(a.status.Errors, " "), alarm.String())
+}
+
+func checkAlarms(s survey) checkup.Answer {
 	known := false
 	for _, a := range s.answers {
-		alarms := strings.Join(a.status.Errors, " ")
 		switch {
-		case strings.Contains(alarms, pb.AlarmType_CORRUPT.String()):
-			return fencelock.Finding{
-				ID: "alarms", Level: fencelock.LevelFailure,
-				Message: "the alarm CORRUPT is raised: the members' data differ, and etcd refuses locks",
-				Fix:     "replace the member that etcdctl alarm list names, then etcdctl alarm disarm",
-			}
-		case strings.Contains(alarms, pb.AlarmType_NOSPACE.String()):
-			return fencelock.Finding{
-				ID: "alarms", Level: fencelock.LevelFailure,
-				Message: "the alarm NOSPACE is raised, so etcd grants no locks",
-				Fix:     fmt.Sprintf("etcdctl compact %d; etcdctl defrag --cluster; etcdctl alarm disarm", a.status.Header.GetRevision()),
-			}
+		case a.raises(pb.AlarmType_CORRUPT):
+			return checkup.Failure("the alarm CORRUPT is raised: the members' data differ, and etcd refuses locks",
+				"back up each member's data, and replace the member that `etcdctl alarm list` names, as etcd's manual says "+
+					"under Data Corruption; only then run `etcdctl alarm disarm`").SkipTrial()
+		case a.raises(pb.AlarmType_NOSPACE):
+			return checkup.Failure("the alarm NOSPACE is raised, so etcd grants no locks", spaceFix(a, "; etcdctl alarm disarm")).SkipTrial()
 		}
 		v, _ := parseVersion(a.status.Version)
 		known = known || !v.before(version{3, 4, 0}) // the status of older ones has no alarms
 	}
 	if !known {
-		return untold(s, "alarms", "its alarms", "see that etcdctl alarm list shows none")
+		return untold(s, "its alarms", "see that `etcdctl alarm list` shows none")
 	}
-	return verified("alarms", "none is raised")
+	return checkup.OK("none is raised")
 }
 
-func checkQuota(s survey) fencelock.Finding {
-	const compaction = "--auto-compaction-retention=1h"
+func checkQuota(s survey) checkup.Answer {
 	mib := func(bytes int64) string { return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20)) }
 	var largest int64
 	known := len(s.answers) > 0
 	for _, a := range s.answers {
 		size, quota := a.status.DbSize, quotaOf(a.status)
-		if quota > 0 && float64(size) >= quotaWarning*float64(quota) {
-			return fencelock.Finding{
-				ID: "quota", Level: fencelock.LevelWarning,
-				Message: fmt.Sprintf("%s has used %s of its quota of %s; at the quota, etcd grants no locks", a.endpoint, mib(size), mib(quota)),
-				Fix:     "start etcd with " + compaction + " and run etcdctl defrag --cluster; or raise --quota-backend-bytes",
-			}
+		switch {
+		case a.raises(pb.AlarmType_NOSPACE):
+			return checkup.Answer{} // the finding alarms says so
+		case quota > 0 && float64(size) >= quotaWarning*float64(quota):
+			return checkup.Warning(fmt.Sprintf("%s has used %s of its quota of %s; at the quota, etcd grants no locks",
+				a.endpoint, mib(size), mib(quota)), spaceFix(a, ""))
 		}
 		largest, known = max(largest, size), known && quota != 0
 	}
 	if !known {
-		return untold(s, "quota", "its quota", "see that the DB SIZE of etcdctl endpoint status --cluster is well below "+
-			"--quota-backend-bytes, 2 GiB by default, and that etcd runs with "+compaction)
+		return untold(s, "its quota", "see that the DB SIZE of `etcdctl endpoint status --cluster` is well below "+
+			"--quota-backend-bytes, 2 GiB by default, and that etcd runs with a flag such as "+autoCompaction)
 	}
-	return verified("quota", "the database has "+mib(largest)+", well below the quota")
+	return okOnMembers(s, "the database has "+mib(largest)+", well below the quota")
 }
 
-func checkMembers(s survey) fencelock.Finding {
+func checkMembers(s survey) checkup.Answer {
 	for _, a := range s.answers {
 		if first := s.answers[0]; a.status.Header.GetClusterId() != first.status.Header.GetClusterId() {
-			return fencelock.Finding{
-				ID: "members", Level: fencelock.LevelFailure,
-				Message: fmt.Sprintf("%s and %s belong to different clusters, so there can be two holders", first.endpoint, a.endpoint),
-				Fix:     "give the client the Endpoints of one cluster, as etcdctl member list shows them",
-			}
+			return checkup.Failure(fmt.Sprintf("%s and %s belong to different clusters, so there can be two holders", first.endpoint, a.endpoint),
+				"give the client the endpoints of one cluster, as `etcdctl member list` shows them").SkipTrial()
 		}
 	}
-	if s.silence != nil {
-		return fencelock.Finding{
-			ID: "members", Level: fencelock.LevelWarning,
-			Message: fmt.Sprintf("an endpoint does not answer, so the next member that fails can cost locks: %v", s.silence),
-			Fix:     "start that member, or correct the client's Endpoints",
-		}
-	}
-	if len(s.voters) == 0 || len(s.answers) == 0 {
-		return untold(s, "members", "its members", "see that the client's Endpoints name all of etcdctl member list")
+	switch {
+	case s.silence != nil:
+		return checkup.Warning(fmt.Sprintf("an endpoint does not answer, so the next member that fails can cost locks: %v", s.silence),
+			"start that member, or correct the client's endpoints")
+	case len(s.voters) == 0 || len(s.answers) == 0:
+		return untold(s, "its members", "see that the client's endpoints name all members of `etcdctl member list`")
+	case s.reached() == len(s.voters):
+		return checkup.OK(fmt.Sprintf("the client reaches %d of %[1]d", len(s.voters)))
 	}
 	var urls []string
-	reached := 0
 	for _, m := range s.voters {
 		urls = append(urls, m.ClientURLs[:min(1, len(m.ClientURLs))]...)
-		if slices.ContainsFunc(s.answers, func(a answer) bool { return a.status.Header.GetMemberId() == m.ID }) {
-			reached++
-		}
 	}
-	if reached < len(s.voters) {
-		return fencelock.Finding{
-			ID: "members", Level: fencelock.LevelWarning,
-			Message: fmt.Sprintf("the client knows %d of %d members, so one that fails can cost locks although the cluster works", reached, len(s.voters)),
-			Fix:     fmt.Sprintf("Endpoints: %#v", urls),
-		}
-	}
-	return verified("members", fmt.Sprintf("the client reaches %d of %[1]d", reached))
+	return checkup.Warning(
+		fmt.Sprintf("the client knows %d of %d members, so one that fails can cost locks although the cluster works", s.reached(), len(s.voters)),
+		"give the client the endpoints of all members: "+strings.Join(urls, ","))
 }
 
-func checkTTL(s survey, ttl time.Duration) fencelock.Finding {
-	fix := fmt.Sprintf("fencelock.TTL(%d*time.Second)", clusterTTL/time.Second)
+func checkTTL(s survey, ttl time.Duration) checkup.Answer {
+	fix := fmt.Sprintf("raise the TTL to %v; the lock of a holder that crashes then stays taken for that long", clusterTTL)
 	switch {
 	case ttl >= clusterTTL:
-		return verified("ttl", fmt.Sprintf("%v leaves the time to turn from a member that hangs to another", ttl))
+		return checkup.OK(fmt.Sprintf("%v leaves the time to turn from a member that hangs to another", ttl))
 	case len(s.voters) == 1:
-		return verified("ttl", fmt.Sprintf("%v, on a single member", ttl))
+		return checkup.OK(fmt.Sprintf("%v, on a single member", ttl))
 	case len(s.voters) == 0:
-		return untold(s, "ttl", fmt.Sprintf("whether it has several members, for which a TTL of %v is too short", ttl), "if it has, "+fix)
+		return untold(s, fmt.Sprintf("whether it has several members, for which a TTL of %v is too short", ttl), "if it has, "+fix)
 	}
-	return fencelock.Finding{
-		ID: "ttl", Level: fencelock.LevelWarning,
-		Message: fmt.Sprintf("with a TTL of %v, one of the %d members that hangs can cost holders their locks", ttl, len(s.voters)),
-		Fix:     fix,
-	}
+	return checkup.Warning(fmt.Sprintf("with a TTL of %v, one of the %d members that hangs can cost holders their locks", ttl, len(s.voters)), fix)
 }

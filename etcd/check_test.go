@@ -3,7 +3,8 @@ package etcd_test
 import (
 	"context"
 	"fmt"
-	"slices"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -15,43 +16,29 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 var _ fencelock.Checker = (*etcd.Locker)(nil)
 
-// check returns the findings by their id, and requires that exactly those in want are not ok.
-func check(t *testing.T, l *etcd.Locker, want ...string) map[string]fencelock.Finding {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	findings, err := l.Check(ctx)
-	require.NoError(t, err)
-	byID := make(map[string]fencelock.Finding)
-	var got []string
-	for _, f := range findings {
-		byID[f.ID] = f
-		require.Equal(t, f.Level == fencelock.LevelOK, f.Fix == "", f)
-		if f.Level != fencelock.LevelOK {
-			got = append(got, string(f.Level)+" "+f.ID)
-		}
-	}
-	require.ElementsMatch(t, want, got, "%q", findings)
-	require.Len(t, byID, 6, "%q", findings)
-	return byID
-}
+const warning, failure = fencelock.LevelWarning, fencelock.LevelFailure
 
 func TestCheckOfOneMember(t *testing.T) {
 	t.Parallel()
 	e := testserver.SharedEtcd(t)
-	check(t, open(t, one(e), fencelock.TTL(10*time.Second)))
+	found := testlock.Check(t, open(t, one(e), fencelock.TTL(10*time.Second)))
+	found.RequireOnly(t)
+	require.Len(t, found, 6)
 
 	t.Run("PasswordInAnEndpoint", func(t *testing.T) {
 		down := testserver.NewProxy(t, e.Addr())
 		down.Cut()
 		wrong := "http://user:secret@" + down.Addr()
-		found := check(t, open(t, []string{e.Addr(), wrong}), "warning members")
-		require.Contains(t, found["members"].Message, down.Addr())
+		found = testlock.Check(t, open(t, []string{e.Addr(), wrong}))
+		found.RequireOnly(t, "warning members")
+		found.Require(t, "members", warning, down.Addr())
+		found.Require(t, "version", fencelock.LevelOK, "on the members that have answered")
 		require.NotContains(t, fmt.Sprint(found), "secret")
 		_, err := open(t, []string{wrong}).Check(long(t))
 		require.ErrorContains(t, err, down.Addr())
@@ -65,41 +52,73 @@ func TestCheckOfACluster(t *testing.T) {
 	}
 	t.Parallel()
 	e := testserver.EtcdCluster(t, "--auto-compaction-retention=1h")
-	check(t, open(t, e.Addrs()))
+	testlock.Check(t, open(t, e.Addrs())).RequireOnly(t)
 
-	found := check(t, open(t, e.Addrs(), fencelock.TTL(29*time.Second)), "warning ttl")
-	require.Equal(t, "fencelock.TTL(30*time.Second)", found["ttl"].Fix)
+	found := testlock.Check(t, open(t, e.Addrs(), fencelock.TTL(29*time.Second)))
+	found.RequireOnly(t, "warning ttl")
+	found.Require(t, "ttl", warning, "raise the TTL to 30s")
 
 	alias := testserver.NewProxy(t, e.Addrs()[0]) // members count, and not addresses
-	found = check(t, open(t, append(e.Addrs()[:2], alias.Addr())), "warning members")
-	require.Contains(t, found["members"].Message, "2 of 3")
-	for _, addr := range e.Addrs() {
-		require.Contains(t, found["members"].Fix, `"http://`+addr+`"`)
-	}
-	check(t, open(t, append(e.Addrs()[1:], alias.Addr())))
+	found = testlock.Check(t, open(t, append(e.Addrs()[:2], alias.Addr())))
+	found.RequireOnly(t, "warning members")
+	_, endpoints, _ := strings.Cut(found.Require(t, "members", warning, "2 of 3").Fix, ": ")
+	testlock.Check(t, open(t, strings.Split(endpoints, ","))).RequireOnly(t)
+	testlock.Check(t, open(t, append(e.Addrs()[1:], alias.Addr()))).RequireOnly(t)
 
 	down := e.Follower()
 	down.Kill()
-	found = check(t, open(t, e.Addrs()), "warning members")
-	require.Contains(t, found["members"].Message, down.Addr())
+	found = testlock.Check(t, open(t, e.Addrs()))
+	found.RequireOnly(t, "warning members")
+	found.Require(t, "members", warning, down.Addr())
 }
 
-// The trial may pass or fail here, because its requests take turns between the clusters.
 func TestCheckFindsEndpointsOfTwoClusters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make test-long runs it")
-	}
 	t.Parallel()
-	l, err := etcd.New(client(t, testserver.StartEtcd(t).Addr(), testserver.StartEtcd(t).Addr()))
-	require.NoError(t, err)
-	findings, err := l.Check(t.Context())
-	require.NoError(t, err)
-	require.True(t, slices.ContainsFunc(findings, func(f fencelock.Finding) bool {
-		return f.ID == "members" && f.Level == fencelock.LevelFailure && strings.Contains(f.Message, "two holders")
-	}), "%q", findings)
+	found := testlock.Check(t, open(t, []string{testserver.SharedEtcd(t).Addr(), testserver.StartEtcd(t).Addr()}))
+	found.RequireOnly(t, "unknown trial", "failure members")
+	found.Require(t, "members", failure, "two holders")
 }
 
-func TestCheckFindsAServerThatFillsUp(t *testing.T) {
+// A job may be releasing its lock just then, and would find it deleted.
+func TestCheckDoesNotRevokeTheLeaseOfTheLocker(t *testing.T) {
+	t.Parallel()
+	e, prefix := testserver.SharedEtcd(t), testserver.Prefix(t)
+	l, c := open(t, one(e), fencelock.Prefix(prefix), fencelock.TTL(10*time.Minute)), client(t, e.Addr())
+	leaseOfAJob := func() int64 {
+		defer release(t, acquire(t, l, "job"))
+		return keys(t, c, etcd.QueuePrefix(prefix+"job"))[0].Lease
+	}
+	before := leaseOfAJob()
+	testlock.Check(t, l).RequireOnly(t)
+	require.Equal(t, before, leaseOfAJob())
+}
+
+// etcdctl carries out the commands of a fix through the API, as the program of that name would.
+func etcdctl(t *testing.T, c *clientv3.Client, fix string) {
+	t.Helper()
+	commands := regexp.MustCompile("etcdctl ([^;`]*)").FindAllStringSubmatch(strings.ReplaceAll(fix, " --command-timeout=10m", ""), -1)
+	require.NotEmpty(t, commands, fix)
+	for _, command := range commands {
+		var err error
+		switch args := strings.Fields(command[1]); {
+		case len(args) == 3 && args[0] == "compact" && args[1] == "--physical":
+			revision, _ := strconv.ParseInt(args[2], 10, 64)
+			_, err = c.Compact(long(t), revision, clientv3.WithCompactPhysical())
+		case command[1] == "defrag --cluster":
+			_, err = c.Defragment(long(t), c.Endpoints()[0])
+		case command[1] == "alarm disarm":
+			_, err = c.AlarmDisarm(long(t), new(clientv3.AlarmMember))
+		case len(args) == 6 && strings.HasPrefix(command[1], "role grant-permission --prefix ROLE readwrite "):
+			key := strings.Trim(args[5], "'")
+			_, err = c.RoleGrantPermission(long(t), testserver.EtcdUser, key, clientv3.GetPrefixRangeEnd(key), clientv3.PermissionType(clientv3.PermReadWrite))
+		default:
+			t.Fatalf("unknown command %q", command[0])
+		}
+		require.NoError(t, err, command[0])
+	}
+}
+
+func TestTheFixForAServerThatFillsUpKeepsItsData(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
@@ -107,22 +126,37 @@ func TestCheckFindsAServerThatFillsUp(t *testing.T) {
 	const quota = 16 << 20
 	e := testserver.StartEtcd(t, fmt.Sprint("--quota-backend-bytes=", quota), "--backend-batch-limit=1")
 	l, c := open(t, one(e)), client(t, e.Addr())
+	_, err := c.Put(long(t), "foreign", "kept")
+	require.NoError(t, err)
 	fill := func(bytes int) error {
-		_, err := c.Put(long(t), "ballast", strings.Repeat("x", bytes))
-		return err
+		_, putErr := c.Put(long(t), "ballast", strings.Repeat("x", bytes))
+		return putErr
 	}
 	for size := int64(0); size < quota*82/100; {
 		require.NoError(t, fill(100<<10))
-		status, err := c.Status(long(t), e.Addr())
-		require.NoError(t, err)
+		status, statusErr := c.Status(long(t), e.Addr())
+		require.NoError(t, statusErr)
 		size = status.DbSize
 	}
-	require.Contains(t, check(t, l, "warning quota")["quota"].Message, "of 16.0 MiB")
+	found := testlock.Check(t, l)
+	found.RequireOnly(t, "warning quota")
+	etcdctl(t, c, found.Require(t, "quota", warning, "of 16.0 MiB", "history", "blocks").Fix)
+	testlock.Check(t, l).RequireOnly(t)
 
 	for i := 0; fill(500<<10) == nil; i++ {
 		require.Less(t, i, 100)
 	}
-	require.Contains(t, check(t, l, "failure trial", "failure alarms", "warning quota")["alarms"].Message, "NOSPACE")
+	found = testlock.Check(t, l)
+	found.RequireOnly(t, "unknown trial", "failure alarms")
+	fix := found.Require(t, "alarms", failure, "NOSPACE", "history", "blocks").Fix
+	etcdctl(t, c, fix)
+	require.NoError(t, l.Close(long(t)))
+
+	lasting := regexp.MustCompile(`--auto-compaction\S*=\w+`).FindString(fix)
+	require.NotEmpty(t, lasting)
+	e.RestartWith(lasting)
+	testlock.Check(t, open(t, one(e))).RequireOnly(t)
+	require.Equal(t, "kept", string(keys(t, c, "foreign")[0].Value))
 }
 
 func TestCheckFindsTheAlarmOfACorruptMember(t *testing.T) {
@@ -132,17 +166,26 @@ func TestCheckFindsTheAlarmOfACorruptMember(t *testing.T) {
 	_, err := pb.NewMaintenanceClient(c.ActiveConnection()).Alarm(long(t),
 		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT})
 	require.NoError(t, err)
-	require.Contains(t, check(t, open(t, one(e)), "failure trial", "failure alarms")["alarms"].Message, "CORRUPT")
+	found := testlock.Check(t, open(t, one(e)))
+	found.RequireOnly(t, "unknown trial", "failure alarms")
+	found.Require(t, "alarms", failure, "CORRUPT")
 }
 
 func TestCheckWithTheRightsOfALocker(t *testing.T) {
 	t.Parallel()
 	e := testserver.StartEtcd(t, testserver.EtcdCheapPasswords)
 	e.RequirePassword("fencelock/")
-	check(t, openAs(t, e))
-	check(t, openAs(t, e, fencelock.Prefix("other/")), "failure trial")
-	check(t, open(t, one(e), fencelock.TTL(10*time.Second)), // without a user
-		"failure trial", "unknown version", "unknown alarms", "unknown quota", "unknown members", "unknown ttl")
+	testlock.Check(t, openAs(t, e)).RequireOnly(t)
+
+	l := openAs(t, e, fencelock.Prefix("other#/"))
+	found := testlock.Check(t, l)
+	found.RequireOnly(t, "failure trial")
+	etcdctl(t, loggedIn(t, e, "root"), found.Require(t, "trial", failure, "the check's own names are forbidden").Fix)
+	testlock.Check(t, l).RequireOnly(t)
+
+	found = testlock.Check(t, open(t, one(e), fencelock.TTL(10*time.Second))) // without a user
+	require.Len(t, found, 1, "%q", found)
+	found.Require(t, "trial", failure, "user name is empty")
 }
 
 func TestCheckFindsAVersionThatEndsRenewedLeases(t *testing.T) {
@@ -150,8 +193,9 @@ func TestCheckFindsAVersionThatEndsRenewedLeases(t *testing.T) {
 		t.Skip("long: make test-long runs it")
 	}
 	t.Parallel()
-	found := check(t, open(t, one(testserver.StartOldEtcd(t))), "warning version", "unknown quota")
-	require.Contains(t, found["version"].Message, "3.4.16")
+	found := testlock.Check(t, open(t, one(testserver.StartOldEtcd(t))))
+	found.RequireOnly(t, "warning version", "unknown quota")
+	found.Require(t, "version", warning, "3.4.16")
 }
 
 // The server is real, but its version is replaced in the reply.
@@ -167,10 +211,9 @@ func TestCheckKnowsWhereTheFaultyVersionsEnd(t *testing.T) {
 				status.Version = version
 			}
 		}))
-		findings, err := etcd.CheckSettings(l, long(t))
+		report, err := etcd.CheckSettings(l, long(t))
 		require.NoError(t, err)
-		require.Equal(t, "version", findings[0].ID)
-		require.Equal(t, want, findings[0].Level, version)
+		require.Equal(t, want, testlock.Findings(report.Findings).Levels()["version"], version)
 	}
 }
 

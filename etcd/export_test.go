@@ -9,7 +9,7 @@ var QueuePrefix = queuePrefix
 func CancelledPrefix(key string) string { return sibling(key, "cancelled-") }
 
 // CheckSettings is Check without the trial.
-var CheckSettings = (*Locker).checkSettings
+var CheckSettings = (*Locker).checkCluster
 
 // Hex returns a lease as it appears in a key.
 func Hex(id int64) string { return strconv.FormatInt(id, 16) }

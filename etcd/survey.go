@@ -29,6 +29,16 @@ type survey struct {
 	silence error        // of an endpoint that has not answered
 }
 
+// reached returns how many voters have told their status.
+func (s survey) reached() (n int) {
+	for _, m := range s.voters {
+		if slices.ContainsFunc(s.answers, func(a answer) bool { return a.status.Header.GetMemberId() == m.ID }) {
+			n++
+		}
+	}
+	return n
+}
+
 // answer is what one endpoint says.
 type answer struct {
 	endpoint string // without a password
