@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 )
@@ -21,24 +22,45 @@ type Checker interface {
 // though it cannot prove that it is. The first check takes four seconds longer than later ones,
 // because it uses two new names. See [fencelock.Checker].
 //
-// Packages kube and s3 say which findings they add.
+// The findings are trial, latency, wake-up, and those of a Store that is a [Checker]. Package kube adds:
+//
+//   - rights: the account may get, create and patch the check's own Leases.
+//   - expiry: no Lease of ours lacks the managedFields that tell when it was written.
+//
+// Package s3 adds:
+//
+//   - rights: the account has the IAM actions that locks and fences need.
+//   - conditions: the server honours conditional writes, and lets only one of eight win a race.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	_, watches := l.store.(Watcher)
+	own, _ := l.store.(checkup.Store)
 	return l.engine.Check(ctx, lease.Checkup{
-		Settings:  l.checkStore,
-		NewDriver: func(set option.Set) (lease.Driver, error) { return newDriver(l.store, set), nil },
-		Polls:     !watches,
-		WakeFix:   "allow the client to watch, and let no proxy buffer the replies; Kubernetes needs the verb watch",
+		Survey:      l.checkStore,
+		NewDriver:   func(set option.Set) (lease.Driver, error) { return newDriver(l.store, set), nil },
+		Interrupted: func(err error) bool { return errors.Is(err, ErrThrottled) || own != nil && own.Interrupted(err) },
+		Explain: func(_ context.Context, err error) checkup.Answer {
+			if !errors.Is(err, ErrDenied) {
+				return checkup.Answer{}
+			}
+			return checkup.Forbidden(err, "allow reads and writes of the records whose keys contain fencelock-check, in the account's rights and the store's policies")
+		},
+		Polls:   !watches,
+		WakeFix: "allow the client to watch, and let no proxy buffer the replies",
 	})
 }
 
-func (l *Locker) checkStore(ctx context.Context) ([]fencelock.Finding, error) {
-	if c, ok := l.store.(Checker); ok {
-		return c.Check(ctx)
+func (l *Locker) checkStore(ctx context.Context) (checkup.Report, error) {
+	switch s := l.store.(type) {
+	case checkup.Store:
+		slot := l.engine.Key("fencelock-check/0")
+		return s.Survey(ctx, []string{SafeName(slot), SafeName(slot + "/trial")})
+	case Checker:
+		findings, err := s.Check(ctx)
+		return checkup.Report{Findings: findings}, err
 	}
 	_, err := l.store.Get(ctx, "fencelock-check")
 	if errors.Is(err, ErrDenied) || errors.Is(err, ErrThrottled) {
-		return nil, nil // the store can be reached, and the trial tells the rest
+		err = nil // the store can be reached, and the trial tells the rest
 	}
-	return nil, err
+	return checkup.Report{}, err
 }

@@ -3,6 +3,7 @@ package cas_test
 import (
 	"context"
 	"crypto/rand"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/testlock"
 )
 
 // racy compares the version, and writes a moment later.
@@ -55,5 +57,33 @@ func TestCheckPassesWithOneWriteASecond(t *testing.T) {
 		findings, err := open(t, oneWriteASecond(newServer())).Check(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, fencelock.LevelOK, findings[0].Level, "%q", findings)
+	})
+}
+
+type withFindings struct{ *server }
+
+func (withFindings) Check(context.Context) ([]fencelock.Finding, error) {
+	return []fencelock.Finding{{ID: "own", Level: fencelock.LevelFailure, Message: "broken", Fix: "mend it"}}, nil
+}
+
+func TestCheckAddsTheFindingsOfTheStoreToThoseOfTheTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		testlock.Check(t, open(t, withFindings{newServer()})).RequireOnly(t, "failure own")
+	})
+}
+
+// forbidsChecks allows all names but those of the check.
+type forbidsChecks struct{ *server }
+
+func (f forbidsChecks) Get(ctx context.Context, key string) (cas.Snapshot, error) {
+	if strings.Contains(key, "fencelock-check") {
+		return cas.Snapshot{}, cas.ErrDenied
+	}
+	return f.server.Get(ctx, key)
+}
+
+func TestCheckSaysIfItsOwnNamesAreForbidden(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		testlock.Check(t, open(t, forbidsChecks{newServer()})).Require(t, "trial", fencelock.LevelFailure, "the check's own names are forbidden")
 	})
 }

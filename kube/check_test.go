@@ -3,7 +3,9 @@ package kube_test
 import (
 	"errors"
 	"net/http"
+	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,22 +17,15 @@ import (
 	"github.com/fencelock/fencelock/kube"
 )
 
-// check returns the findings by "level id". The names of the trial are known, which spares it the
-// first wait.
-func (s space) check(l *cas.Locker) map[string]fencelock.Finding {
+// check first makes the names of the trial known, which spares it the first wait.
+func (s space) check(l *cas.Locker) testlock.Findings {
 	s.t.Helper()
 	for _, name := range []string{"fencelock-check/0", "fencelock-check/0/trial"} {
 		if code, _ := s.Do("GET", s.leases()+"/"+cas.SafeName(name), ""); code == http.StatusNotFound {
 			s.known(cas.SafeName(name))
 		}
 	}
-	findings, err := l.Check(s.t.Context())
-	require.NoError(s.t, err)
-	found := make(map[string]fencelock.Finding)
-	for _, f := range findings {
-		found[string(f.Level)+" "+f.ID] = f
-	}
-	return found
+	return testlock.Check(s.t, l)
 }
 
 func TestCheckPassesWithTheRoleOfThePage(t *testing.T) {
@@ -39,19 +34,14 @@ func TestCheckPassesWithTheRoleOfThePage(t *testing.T) {
 	s.Must("POST", s.leases(), "{metadata: {name: of-others}, spec: {}}")
 	found := s.check(s.open(nil))
 	require.Len(t, found, 3, "%q", found)
-	for _, want := range []string{"ok trial", "ok rights", "ok expiry"} {
-		require.Contains(t, found, want)
-	}
+	found.RequireOnly(t)
 	require.Equal(t, 2, strings.Count(s.Must("GET", s.leases(), ""), `"name":"fencelock-check`))
 }
 
 func TestCheckNamesEachMissingVerb(t *testing.T) {
 	t.Parallel()
-	for verb, c := range map[string]struct{ granted, finding string }{
-		"get":    {"create, patch, watch", "failure rights"},
-		"create": {"get, patch, watch", "failure rights"},
-		"patch":  {"get, create, watch", "failure rights"},
-		"watch":  {"get, create, patch", "warning rights"},
+	for verb, granted := range map[string]string{
+		"get": "create, patch, watch", "create": "get, patch, watch", "patch": "get, create, watch", "watch": "get, create, patch",
 	} {
 		t.Run(verb, func(t *testing.T) {
 			if verb == "watch" && testing.Short() {
@@ -60,16 +50,50 @@ func TestCheckNamesEachMissingVerb(t *testing.T) {
 			t.Parallel()
 			// newSpace waits for the right to get something.
 			s := newSpace(t, "verbs: [get, create, patch, watch]",
-				"verbs: ["+c.granted+"]\n"+`  - {apiGroups: [""], resources: [configmaps], verbs: [get]}`)
+				"verbs: ["+granted+"]\n"+`  - {apiGroups: [""], resources: [configmaps], verbs: [get]}`)
 			found := s.check(s.open(nil))
-			require.Contains(t, found[c.finding].Fix, "verbs: ["+verb+"]", "%q", found)
-			require.NotContains(t, found, "ok rights")
 			if verb == "watch" {
-				require.Contains(t, found, "warning wake-up")
-				require.Contains(t, found, "unknown expiry")
+				found.RequireOnly(t, "warning wake-up")
+				found.Require(t, "wake-up", fencelock.LevelWarning, "verbs: [watch]")
+				return
 			}
+			found.RequireOnly(t, "unknown trial", "failure rights")
+			found.Require(t, "rights", fencelock.LevelFailure, "verbs: ["+verb+"]")
 		})
 	}
+}
+
+func TestCheckSaysWhatARoleWithResourceNamesMustGrant(t *testing.T) {
+	t.Parallel()
+	s := newSpace(t, "verbs: [get, create, patch, watch]", "verbs: [get, patch, watch]\n    resourceNames: [none, nightly]")
+	l := s.open(nil)
+	testlock.Cycle(t, l, s.known("nightly"))
+	found := s.check(l)
+	found.RequireOnly(t, "unknown trial", "failure rights")
+	_, narrow, _ := strings.Cut(found.Require(t, "rights", fencelock.LevelFailure, "the check's own names are forbidden").Fix, "resourceNames, ")
+
+	rbac := "/apis/rbac.authorization.k8s.io/v1/namespaces/" + s.name
+	s.Must("POST", rbac+"/roles", "{metadata: {name: fix}, rules: ["+strings.Join(regexp.MustCompile(`{.*?}`).FindAllString(narrow, -1), ",")+"]}")
+	s.Must("POST", rbac+"/rolebindings",
+		"{metadata: {name: fix}, roleRef: {kind: Role, name: fix}, subjects: [{kind: User, name: "+testserver.KubeUser+"}]}")
+	testlock.Eventually(t, func() bool { found = s.check(l); return found.Levels()["trial"] == fencelock.LevelOK }, "the fix applies")
+	found.RequireOnly(t, "unknown expiry") // it may not watch all Leases
+	testlock.Cycle(t, l, "nightly")
+	_, err := l.TryAcquire(t.Context(), s.known("of-others"))
+	require.ErrorIs(t, err, cas.ErrDenied)
+}
+
+func TestCheckRepeatsTheTrialAfterAnErrorOfTheServer(t *testing.T) {
+	t.Parallel()
+	s := newSpace(t)
+	var failed atomic.Bool
+	s.check(s.open(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		if strings.Contains(req.URL.Path, "0-trial") && !failed.Swap(true) {
+			return reply(http.StatusInternalServerError, `{"message":"etcdserver: leader changed"}`)
+		}
+		return server.RoundTrip(req)
+	})).RequireOnly(t)
+	require.True(t, failed.Load())
 }
 
 func TestCheckReportsAMissingNamespaceAndAWrongToken(t *testing.T) {
@@ -77,9 +101,8 @@ func TestCheckReportsAMissingNamespaceAndAWrongToken(t *testing.T) {
 	s := newSpace(t)
 	l, err := kube.New(s.Client(t, testserver.KubeAdmin), s.URL(), "missing")
 	found := s.check(testlock.Open(t, l, err))
-	require.Contains(t, found["failure rights"].Message, `namespaces "missing" not found`)
-	require.NotContains(t, found["failure rights"].Fix, "Role")
-	require.Contains(t, found, "failure trial")
+	found.RequireOnly(t, "unknown trial", "failure rights")
+	require.NotContains(t, found.Require(t, "rights", fencelock.LevelFailure, `namespaces "missing" not found`).Fix, "Role")
 
 	l, err = kube.New(s.Client(t, "wrong"), s.URL(), s.name)
 	_, err = testlock.Open(t, l, err).Check(t.Context())
@@ -91,7 +114,7 @@ func TestCheckFindsALeaseWithoutManagedFields(t *testing.T) {
 	s := newSpace(t)
 	path, l := s.leases()+"/"+s.known("nightly"), s.open(nil)
 	require.NotContains(t, s.Must("PATCH", path, `{"metadata":{"managedFields":[{}]}}`), "managedFields")
-	require.Contains(t, s.check(l)["warning expiry"].Message, ": nightly")
+	s.check(l).Require(t, "expiry", fencelock.LevelWarning, ": nightly")
 
 	testlock.Cycle(t, l, "nightly") // the fix
 	require.Regexp(t, `"manager": ?"fencelock",[^}]*"time"`, s.Must("GET", path, ""))
@@ -100,12 +123,12 @@ func TestCheckFindsALeaseWithoutManagedFields(t *testing.T) {
 func TestCheckDoesNotTrustAWatchThatFails(t *testing.T) {
 	t.Parallel()
 	s := newSpace(t)
-	require.Contains(t, s.check(s.open(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+	s.check(s.open(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
 		if req.URL.Query().Has("timeoutSeconds") {
 			return reply(http.StatusOK, `{"type":"ERROR","object":{"code":504}}`)
 		}
 		return server.RoundTrip(req)
-	})), "unknown expiry")
+	})).RequireOnly(t, "unknown expiry")
 }
 
 func TestListSaysWhatToUse(t *testing.T) {

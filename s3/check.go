@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/checkup"
 )
 
 const (
@@ -33,132 +33,129 @@ const (
 	fixServer = "use another server or a newer release, such as SeaweedFS 4.18 or MinIO 2025-10-24; see docs/s3.md"
 )
 
-var _ cas.Checker = store{}
+var _ checkup.Store = store{}
 
-// Check implements cas.Checker.
-func (s store) Check(ctx context.Context) ([]fencelock.Finding, error) {
-	rights, err := s.folder.checkRights(ctx)
-	if err != nil {
-		f, unreachable := undecided("rights", err)
-		return []fencelock.Finding{f}, unreachable
-	}
-	if rights[0].Level == fencelock.LevelFailure {
-		return rights, nil
-	}
-	conditions, err := s.folder.checkConditions(ctx)
-	if err != nil {
-		conditions, err = undecided("conditions", err)
-	}
-	return append(rights, conditions), err
+// Survey implements checkup.Store.
+func (s store) Survey(ctx context.Context, _ []string) (checkup.Report, error) {
+	return checkup.Run(ctx, question("rights", s.folder.checkRights), question("conditions", s.folder.checkConditions))
 }
 
-// undecided turns the error of a server that has answered into a finding.
-func undecided(id string, err error) (fencelock.Finding, error) {
-	f := fencelock.Finding{ID: id, Level: fencelock.LevelFailure, Message: err.Error(), Fix: fixServer}
-	switch {
-	case errors.Is(err, cas.ErrThrottled):
-		f.Level, f.Fix = fencelock.LevelUnknown, "check again when the server is less busy"
-	case errorCode(err) == "NoSuchBucket":
-		f.Fix = "create the bucket, or correct its name"
-	case !errors.Is(err, cas.ErrDenied):
-		return fencelock.Finding{}, err
-	}
-	return f, nil
+// Interrupted implements checkup.Store.
+func (store) Interrupted(err error) bool { return statusCode(err)/100 == 5 }
+
+// question turns the error of a server that has answered into a finding.
+func question(id string, ask func(context.Context) (checkup.Answer, error)) checkup.Question {
+	return checkup.Question{ID: id, Ask: func(ctx context.Context) (checkup.Answer, error) {
+		a, err := ask(ctx)
+		switch {
+		case errors.Is(err, cas.ErrThrottled):
+			return checkup.Unknown(err.Error(), "check again when the server is less busy"), nil
+		case errorCode(err) == "NoSuchBucket":
+			return fatal(checkup.Failure(err.Error(), "create the bucket, or correct its name")), nil
+		case errors.Is(err, cas.ErrDenied):
+			return fatal(checkup.Failure(err.Error(), fixServer)), nil
+		}
+		return a, err
+	}}
 }
+
+// fatal marks a failure that the later questions and the trial would only find again.
+func fatal(a checkup.Answer) checkup.Answer { return a.SkipTrial().EndSurvey() }
 
 func isDenied(err error) bool { return errorCode(err) == "AccessDenied" }
 
-// checkRights returns at least one finding, and failures first.
-func (f *folder) checkRights(ctx context.Context) ([]fencelock.Finding, error) {
+// checkRights gives one finding, because one policy is the cause of all that is denied.
+func (f *folder) checkRights(ctx context.Context) (checkup.Answer, error) {
 	path := randomCheckPath()
 	_, put := f.accepts(ctx, path, "")
 	if put != nil && !isDenied(put) {
-		return nil, put
+		return checkup.Answer{}, put
 	}
 	_, get := f.get(ctx, path)
 	_, getMissing := f.get(ctx, noLock)
 	fences, list := f.client.ListObjectsV2(ctx, &awss3.ListObjectsV2Input{Bucket: &f.bucket, Prefix: f.key("fences/"), MaxKeys: aws.Int32(1)})
 	var del error
-	if list == nil && len(fences.Contents) > 0 { // without a fence, nothing is ever deleted
+	hasFence := list == nil && len(fences.Contents) > 0
+	if hasFence { // without a fence, nothing is ever deleted
 		_, del = f.client.DeleteObject(ctx, &awss3.DeleteObjectInput{Bucket: &f.bucket, Key: f.key(noUpload)})
 	}
 	for _, err := range []error{get, getMissing, f.explain("fences/", list), f.explain(noUpload, del)} {
 		if err != nil && !isDenied(err) {
-			return nil, err
+			return checkup.Answer{}, err
 		}
 	}
 
-	var findings []fencelock.Finding
-	add := func(level fencelock.Level, action, resource, result string) {
-		findings = append(findings, fencelock.Finding{
-			ID: "rights", Level: level,
-			Message: "the server denies " + action + ", so " + result,
-			Fix:     "allow " + action + " on " + resource,
-		})
+	var denied, fixes []string
+	add := func(action, resource, result string) {
+		denied, fixes = append(denied, action+", so "+result), append(fixes, "allow "+action+" on "+resource)
 	}
 	bucket := f.bucket
 	if !strings.HasPrefix(bucket, "arn:") {
 		bucket = "arn:aws:s3:::" + bucket
 	}
 	objects := bucket + "/" + f.dir
+	const revealsKeys = ", which shows the account the names of all keys in the bucket"
+	if put == nil && get == nil && list == nil && getMissing != nil {
+		return fatal(checkup.Forbidden(getMissing, "in the account's policy, allow s3:GetObject and s3:PutObject on "+objects+locksDir+"*, "+
+			"and s3:ListBucket without a condition on "+bucket+revealsKeys)), nil
+	}
 	if put != nil {
-		add(fencelock.LevelFailure, "s3:PutObject", objects+"*; if the bucket demands an encryption header or kms:GenerateDataKey, see docs/s3.md",
-			"locks do not work")
+		add("s3:PutObject", objects+"* (if the bucket demands an encryption header or kms:GenerateDataKey, see docs/s3.md)", "locks do not work")
 	}
 	if get != nil {
-		add(fencelock.LevelFailure, "s3:GetObject", objects+"*, and with KMS also kms:Decrypt", "locks do not work")
+		add("s3:GetObject", objects+"*, and with KMS also kms:Decrypt", "locks do not work")
 	}
 	switch { // the read of a missing key needs both actions
-	case getMissing != nil && (get == nil || list != nil):
-		add(fencelock.LevelFailure, "s3:ListBucket", bucket, "the first use of a name fails")
+	case list != nil && getMissing != nil:
+		add("s3:ListBucket", bucket+revealsKeys, "the first use of a name fails")
 	case list != nil:
-		add(fencelock.LevelWarning, "s3:ListBucket", bucket, "Fence.Prune fails, and on Amazon S3 also the first use of a name")
+		add("s3:ListBucket", bucket+revealsKeys, "a fence cannot be pruned, and on Amazon S3 the first use of a name fails")
 	}
 	if del != nil {
-		add(fencelock.LevelWarning, "s3:DeleteObject", objects+"fences/*", "Fence.Prune fails, and replaced uploads stay")
+		add("s3:DeleteObject", objects+"fences/*", "a fence cannot be pruned, and replaced uploads stay")
 	}
-	if findings == nil {
-		findings = []fencelock.Finding{{ID: "rights", Level: fencelock.LevelOK, Message: "no action is missing"}}
+	message, fix := "the server denies "+strings.Join(denied, "; and "), "in the account's policy, "+strings.Join(fixes, "; ")
+	switch {
+	case put != nil || get != nil || getMissing != nil:
+		return fatal(checkup.Failure(message, fix)), nil
+	case denied != nil:
+		return checkup.Warning(message, fix), nil
+	case !hasFence:
+		return checkup.OK("may get, put and list; s3:DeleteObject was not tried, because only fences need it, and none exists yet"), nil
 	}
-	return findings, nil
+	return checkup.OK("may get, put, list and delete"), nil
 }
 
 // checkConditions races writes with the same ETag. They meet more closely than the attempts of the
 // trial, each of which reads first.
-func (f *folder) checkConditions(ctx context.Context) (fencelock.Finding, error) {
+func (f *folder) checkConditions(ctx context.Context) (checkup.Answer, error) {
 	if err := f.check(ctx); err != nil {
-		return fencelock.Finding{}, err
+		return checkup.Answer{}, err
 	}
 	path := randomCheckPath()
 	if _, err := f.accepts(ctx, path, ""); err != nil {
-		return fencelock.Finding{}, err
+		return checkup.Answer{}, err
 	}
 	races, writes := 0, 0
 	for start := time.Now(); races < maxRaces && time.Since(start) < raceTime; {
 		winners, refused, err := f.race(ctx, path)
 		switch {
 		case winners > 1:
-			return fencelock.Finding{
-				ID: "conditions", Level: fencelock.LevelFailure, Fix: fixServer,
-				Message: fmt.Sprintf("the server's conditions are not atomic: it has accepted %d writes for one ETag, "+
-					"so there can be two holders, and a fence can admit a stale one", winners),
-			}, nil
+			return fatal(checkup.Failure(fmt.Sprintf("the server's conditions are not atomic: it has accepted %d writes for one ETag, "+
+				"so there can be two holders, and a fence can admit a stale one", winners), fixServer)), nil
 		case winners == 1:
 			races, writes = races+1, writes+winners+refused
 		case err == nil: // all were throttled, which shows nothing
 			err = sleep(ctx, time.Second)
 		}
 		if err != nil {
-			return fencelock.Finding{}, err
+			return checkup.Answer{}, err
 		}
 	}
 	if races == 0 {
-		return fencelock.Finding{}, fmt.Errorf("no race of conditional writes had a winner: %w", cas.ErrThrottled)
+		return checkup.Answer{}, fmt.Errorf("no race of conditional writes had a winner: %w", cas.ErrThrottled)
 	}
-	return fencelock.Finding{
-		ID: "conditions", Level: fencelock.LevelOK,
-		Message: fmt.Sprintf("false conditions are refused; no two winners among %d answered writes, sent %d at a time", writes, racers),
-	}, nil
+	return checkup.OK(fmt.Sprintf("false conditions are refused; no two winners among %d answered writes, sent %d at a time", writes, racers)), nil
 }
 
 // race returns how many of the writes that replace one version have succeeded, and how many were

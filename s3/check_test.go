@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -22,35 +23,24 @@ import (
 	"github.com/fencelock/fencelock/s3"
 )
 
-// check returns the findings by "level id". The names of the trial are known, which spares it the
-// first wait.
-func (b bucket) check(client *awss3.Client) map[string]fencelock.Finding {
+const warning, failure = fencelock.LevelWarning, fencelock.LevelFailure
+
+// check first makes the names of the trial known, which spares it the first wait.
+func (b bucket) check(client *awss3.Client) testlock.Findings {
 	b.t.Helper()
 	b.known(cas.SafeName("fencelock-check/0"))
 	b.known(cas.SafeName("fencelock-check/0/trial"))
 	l, err := s3.New(client, b.name, dir, fencelock.Prefix(""))
-	findings, err := testlock.Open(b.t, l, err).Check(b.t.Context())
-	require.NoError(b.t, err)
-	found := make(map[string]fencelock.Finding)
-	for _, f := range findings {
-		b.t.Log(f)
-		found[string(f.Level)+" "+f.ID] = f
-	}
-	return found
-}
-
-func requireAllOK(t *testing.T, found map[string]fencelock.Finding) {
-	t.Helper()
-	require.Len(t, found, 3, "%q", found)
-	for _, want := range []string{"ok trial", "ok rights", "ok conditions"} {
-		require.Contains(t, found, want)
-	}
+	return testlock.Check(b.t, testlock.Open(b.t, l, err))
 }
 
 func TestCheckPassesOnASafeServer(t *testing.T) {
 	onEachServer(t, func(t *testing.T, b bucket) {
 		require.NoError(t, b.fence(nil).Put(t.Context(), "a", 1, []byte("kept")))
-		requireAllOK(t, b.check(b.admin))
+		found := b.check(b.admin)
+		found.RequireOnly(t)
+		require.Len(t, found, 3)
+		require.NotContains(t, fmt.Sprint(found), "not tried")
 		require.Equal(t, "kept", value(t, b.fence(nil)))
 		require.Len(t, b.keys(dir+"locks/"), 2)
 	})
@@ -62,8 +52,8 @@ func TestCheckFailsOnSeaweedFSWhoseConditionsAreNotAtomic(t *testing.T) {
 	}
 	b := newSeaweedBucket(t, testserver.StartOldSeaweedFS(t).Addr())
 	found := b.check(b.admin)
-	require.Contains(t, found["failure conditions"].Message, "not atomic", "%q", found)
-	require.Contains(t, found["failure trial"].Message, "two holders", "%q", found)
+	found.RequireOnly(t, "unknown trial", "failure conditions")
+	found.Require(t, "conditions", failure, "not atomic")
 }
 
 // The stand-in compares the ETag, and writes a moment later.
@@ -85,9 +75,9 @@ func TestCheckFindsConditionsThatAreNotAtomic(t *testing.T) {
 		}
 		return resp, err
 	}, func(t *testing.T, l *cas.Locker, _ *s3.Fence) {
-		findings, err := l.Check(t.Context())
-		require.NoError(t, err)
-		require.Regexp(t, "failure trial: [^;]*two holders.*failure conditions: [^;]*not atomic", fmt.Sprint(findings))
+		found := testlock.Check(t, l)
+		found.RequireOnly(t, "unknown trial", "failure conditions")
+		found.Require(t, "conditions", failure, "not atomic", "two holders")
 	})
 }
 
@@ -165,7 +155,7 @@ func TestOldMinIOIsRefusedForWhatItIgnores(t *testing.T) {
 	require.ErrorContains(t, err, "2025-09-06")
 	require.NotContains(t, err.Error(), "ignores the conditions")
 	require.Empty(t, b.keys(dir+"checks/missing"))
-	require.Contains(t, b.check(b.admin)["failure conditions"].Message, "on a missing object")
+	b.check(b.admin).Require(t, "conditions", failure, "on a missing object")
 }
 
 // withPolicy returns a client of MinIO that has only the rights of these statements. It stands in
@@ -202,23 +192,54 @@ func allowAllBut(missing string) (statements []string) {
 
 func TestCheckNamesEachMissingAction(t *testing.T) {
 	t.Parallel()
-	for missing, want := range map[string]string{
-		"s3:GetObject": "failure rights", "s3:PutObject": "failure rights", "s3:ListBucket": "warning rights", "s3:DeleteObject": "warning rights",
+	for missing, want := range map[string]fencelock.Level{
+		"s3:GetObject": failure, "s3:PutObject": failure, "s3:ListBucket": warning, "s3:DeleteObject": warning,
 	} {
 		t.Run(missing, func(t *testing.T) {
 			b := minioBucket(t)
 			client := b.withPolicy(allowAllBut(missing)...)
 			if missing == "s3:DeleteObject" {
-				requireAllOK(t, b.check(client)) // locks do not need it
+				b.check(client).RequireOnly(t) // locks do not need it
 				require.NoError(t, b.uploads("old")(t.Context(), dir+"fences/a/uploads/0-a"))
 			}
-			found := b.check(client)
-			require.NotContains(t, found, "ok rights")
+			fix := b.check(client).Require(t, "rights", want).Fix
 			for action := range actions {
-				require.Equal(t, action == missing, strings.Contains(found[want].Fix, action), "%s in %q", action, found)
+				require.Equal(t, action == missing, strings.Contains(fix, action), "%s in %q", action, fix)
 			}
+			granted := regexp.MustCompile(`allow (\S+) on (\S+?)[,;]?(?: |$)`).FindStringSubmatch(fix)
+			statement := fmt.Sprintf(`{"Effect":"Allow","Principal":"*","Action":%q,"Resource":%q}`, granted[1], granted[2])
+			b.check(b.withPolicy(append(allowAllBut(missing), statement)...)).RequireOnly(t)
 		})
 	}
+}
+
+func TestCheckSaysThatItHasNotTriedToDelete(t *testing.T) {
+	inBubble(t, denies("DELETE", ""), func(t *testing.T, l *cas.Locker, _ *s3.Fence) {
+		testlock.Check(t, l).Require(t, "rights", fencelock.LevelOK, "s3:DeleteObject was not tried")
+	})
+}
+
+func TestAnAccountWithoutAPolicyGetsOneFailure(t *testing.T) {
+	inBubble(t, func(req *http.Request, _ http.RoundTripper) (*http.Response, error) {
+		return refuse(req, http.StatusForbidden, "AccessDenied")
+	}, func(t *testing.T, l *cas.Locker, _ *s3.Fence) {
+		found := testlock.Check(t, l)
+		found.RequireOnly(t, "unknown trial", "failure rights")
+		found.Require(t, "rights", failure, "s3:GetObject", "s3:PutObject", "s3:ListBucket")
+	})
+}
+
+func TestAPolicyForSingleLocksIsNotTakenForAMissingListBucket(t *testing.T) {
+	inBubble(t, func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		if strings.Contains(req.URL.Path, "locks/") && !strings.HasSuffix(req.URL.Path, "nightly") {
+			return refuse(req, http.StatusForbidden, "AccessDenied")
+		}
+		return server.RoundTrip(req)
+	}, func(t *testing.T, l *cas.Locker, _ *s3.Fence) {
+		found := testlock.Check(t, l)
+		found.RequireOnly(t, "unknown trial", "failure rights")
+		found.Require(t, "rights", failure, "the check's own names are forbidden", "s3:GetObject")
+	})
 }
 
 // Unlike MinIO, Amazon does not say that a key is missing to a client that may not list.
@@ -233,7 +254,7 @@ func TestCheckNamesListBucketIfAMissingKeyIsDenied(t *testing.T) {
 		resp.Body.Close()
 		return refuse(req, http.StatusForbidden, "AccessDenied")
 	}))
-	require.Equal(t, "allow s3:ListBucket on arn:aws:s3:::"+b.name, found["failure rights"].Fix)
+	found.Require(t, "rights", failure, "allow s3:ListBucket on arn:aws:s3:::"+b.name+",", "the first use of a name")
 }
 
 func TestCheckReportsAMissingBucket(t *testing.T) {
@@ -249,7 +270,7 @@ func TestBucketThatDemandsTheEncryptionHeader(t *testing.T) {
 	b := minioBucket(t)
 	client := b.withPolicy(slices.Concat(allowAllBut(""), []string{`{"Effect":"Deny","Principal":"*","Action":"s3:PutObject",` +
 		`"Resource":"arn:aws:s3:::BUCKET/*","Condition":{"Null":{"s3:x-amz-server-side-encryption":"true"}}}`})...)
-	require.Contains(t, b.check(client)["failure rights"].Fix, "encryption header")
-	requireAllOK(t, b.check(encrypting(client)))
+	b.check(client).Require(t, "rights", failure, "encryption header")
+	b.check(encrypting(client)).RequireOnly(t)
 	require.NoError(t, publish(t.Context(), encrypting(client), b.name, strings.NewReader("north,12")))
 }

@@ -200,3 +200,11 @@ func (r Report) WithoutTrial() []fencelock.Finding {
 	}
 	return append(trial, others...)
 }
+
+// Store is a cas.Store of this repository. Unlike a cas.Checker, it can leave the trial out.
+type Store interface {
+	// Survey gets the keys of the two records that a trial uses unless checks overlap.
+	Survey(ctx context.Context, trialKeys []string) (Report, error)
+	// Interrupted reports whether an error is the server's reply that it cannot serve right now.
+	Interrupted(err error) bool
+}
