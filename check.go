@@ -7,15 +7,28 @@ type Checker interface {
 	Locker
 
 	// Check tries the locks out on the server, and looks at those settings of the server and the
-	// client that the Locker has the right to see. Call it at start-up, in a test, or through the
-	// command "fencelock check". It changes no setting.
+	// client that the Locker has the right to see. It changes no setting, and leaves the Locker's
+	// own locks alone. Run it once for each deployment, in a test or through the command
+	// "fencelock check". If a service calls it at start-up, give it a deadline, log the findings, and
+	// refuse to start only after a [LevelFailure].
 	//
-	// The trial acquires, renews and hands over a lock, and races eight attempts for it. It uses
-	// up to 32 names that begin with "fencelock-check/", and two unless checks overlap. Any number
-	// of processes may check at once. The trial reports no events to [Observe].
+	// The trial acquires, renews and hands over a lock, and races eight attempts for it, or fewer on
+	// SQL servers. It locks up to 32 names that begin with "fencelock-check/", and two unless checks
+	// overlap. Any number of processes may check at once. The trial reports no events to [Observe].
+	// Its findings are:
+	//
+	//   - trial is always there. It is never ok if the trial was left out, as on a server that is
+	//     read-only, or because another finding says why it would fail.
+	//   - latency appears if a renewal takes more than a tenth of the TTL.
+	//   - wake-up appears if the server should wake waiters, but does not.
+	//
+	// Each backend's Check lists its other findings.
 	//
 	// What is wrong with the set-up is a [Finding], not an error. An error means that the check is
-	// incomplete, because ctx has ended, the server cannot be reached, or the Locker is closed.
+	// incomplete, because ctx has ended, the server cannot be reached, or the Locker is closed. After a
+	// broken connection or a timeout, Check repeats the trial once. It returns an error if that happens
+	// again, or has cost the trial a lock. It never repeats a trial that has seen two holders, a token
+	// that did not rise, or a lost lock.
 	Check(ctx context.Context) ([]Finding, error)
 }
 
@@ -28,7 +41,8 @@ type Finding struct {
 	Level Level `json:"level"`
 	// Message says what was found, and what can happen because of it. The text may change.
 	Message string `json:"message"`
-	// Fix says what to change or to look up. It is empty for [LevelOK].
+	// Fix says what to change or to look up. If it changes a setting of the server, it also says what
+	// that costs other clients, and how to make it last. It is empty for [LevelOK].
 	Fix string `json:"fix"`
 }
 
@@ -48,12 +62,13 @@ type Level string
 const (
 	// LevelOK means that Check has verified it.
 	LevelOK Level = "ok"
-	// LevelUnknown means that the server does not tell. The fix says what to look up.
+	// LevelUnknown means that Check could not verify it, for example because the server does not
+	// tell. The fix says what to look up.
 	LevelUnknown Level = "unknown"
 	// LevelWarning means that a crash, a failover or a full server can lose a lock or a fence, or
 	// that waiting is slow.
 	LevelWarning Level = "warning"
-	// LevelFailure means that locks do not work, or that there can be two holders although nothing
-	// has crashed.
+	// LevelFailure means that Check has proven that locks do not work, that its own names are
+	// forbidden, or that there can be two holders although nothing has crashed.
 	LevelFailure Level = "failure"
 )

@@ -1,0 +1,41 @@
+package fencelock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/mem"
+)
+
+// A service refuses to start only if Check has proven a failure.
+func ExampleChecker_startUp() {
+	checkLocks := func(ctx context.Context, locker fencelock.Checker, log *slog.Logger) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		findings, err := locker.Check(ctx)
+		if err != nil { // the check is incomplete, so it has proven nothing
+			log.Warn("cannot check the locks", "error", err)
+		}
+		var failures []error
+		for _, f := range findings {
+			log.Info("checked the locks", "finding", f.String())
+			if f.Level == fencelock.LevelFailure {
+				failures = append(failures, errors.New(f.String()))
+			}
+		}
+		return errors.Join(failures...) // do not start unless this is nil
+	}
+
+	ctx, locker, log := context.Background(), newLocker(mem.NewServer()), slog.New(slog.DiscardHandler)
+	defer locker.Close(ctx)
+	fmt.Println(checkLocks(ctx, locker, log))
+	locker.Link().Cut()
+	fmt.Println(checkLocks(ctx, locker, log))
+	// Output:
+	// <nil>
+	// <nil>
+}
