@@ -141,8 +141,8 @@ func TestPause(t *testing.T) {
 		if _, err := l[1].Acquire(ctx, "free"); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fencelock.ErrHeld) {
 			t.Errorf("Acquire while the server is paused: %v, want only DeadlineExceeded", err)
 		}
-		if took := time.Since(start); took != timeout {
-			t.Errorf("Acquire returned after %v, want %v, when its context ended", took, timeout)
+		if took := time.Since(start); took < timeout || took > timeout+100*time.Millisecond {
+			t.Errorf("Acquire returned after %v, want within 100 ms after its context ended at %v", took, timeout)
 		}
 		checkLostWithin(t, lock, testTTL-2*timeout, testTTL)
 		time.Sleep(time.Second)
