@@ -63,7 +63,8 @@
 //
 //   - A grant goes to the waiter that is first now. If its TTL or token does not suit that waiter, it is undone.
 //   - After a refusal, a Temporary error, or no answer within AnswerLimit, everybody goes on waiting.
-//     Only a call that makes a single attempt, such as TryAcquire, returns.
+//     Only a call that makes a single attempt, such as TryAcquire, returns. A semaphore's call for
+//     one slot returns after a refusal, but not after the other two.
 //   - An Unfit error or ErrRegressed goes only to the waiter whose options were used.
 //   - If the lease has already expired or its session has ended, the attempt is repeated. After maxExpiredGrants of these,
 //     the waiters get an error, except for those that ask for a longer TTL.

@@ -31,7 +31,7 @@ func (l *Locker) findScope(ctx context.Context, name string, w *waiter) error {
 		if err == nil || over() {
 			break
 		}
-		if !errors.Is(err, errNoAnswer) || w.try { // otherwise the waiter asks again; it has waited long enough
+		if !errors.Is(err, errNoAnswer) || w.oneShot { // otherwise the waiter asks again; it has waited long enough
 			return wrap("acquire", name, unmark(err))
 		}
 	}
