@@ -49,6 +49,9 @@
 // Locks are acquired, renewed and released if replies take up to a tenth of the TTL. The longest TTL
 // is 24 days.
 //
+// A Locker has at most 64 calls in flight, and further ones wait for their turn. While the server
+// answers, that wait does not count towards the time limit of an attempt.
+//
 // While a process holds or awaits a lock, it sends a heartbeat every sixth of the TTL. This is also how a holder notices that
 // somebody has deleted its node. A waiter notices that when the node before its own is deleted, at the latest, and queues again.
 //
