@@ -282,25 +282,25 @@ func TestALeaseThatWasRevokedIsReplaced(t *testing.T) {
 // others out, and the same Locker goes on.
 func TestALostReplyLeavesNothing(t *testing.T) {
 	t.Parallel()
-	e := testserver.StartEtcd(t)
+	e, name := testserver.SharedEtcd(t), t.Name()
 	p := testserver.NewProxy(t, e.Addr())
 	l, c := open(t, []string{p.Addr()}), client(t, e.Addr())
-	kept := acquire(t, l, "kept") // so that its lease must not be revoked
-	changes := c.Watch(long(t), etcd.QueuePrefix("fencelock/n"), clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	kept := acquire(t, l, name+"/kept") // so that its lease must not be revoked
+	changes := c.Watch(long(t), etcd.QueuePrefix("fencelock/"+name), clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	<-changes
 	p.Freeze(testserver.ToClient)
 	ctx, cancel := context.WithTimeout(long(t), 500*time.Millisecond)
 	defer cancel()
-	_, err := l.Acquire(ctx, "n")
+	_, err := l.Acquire(ctx, name)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.True(t, (<-changes).Events[0].IsCreate(), "it was granted")
 	p.Heal()
-	empty(t, c, "n")
-	release(t, acquire(t, open(t, one(e)), "n"))
-	release(t, acquire(t, l, "n"))
+	empty(t, c, name)
+	release(t, acquire(t, open(t, one(e)), name))
+	release(t, acquire(t, l, name))
 	require.NoError(t, kept.Err())
 	release(t, kept)
-	empty(t, c, "n")
+	empty(t, c, name)
 }
 
 // A compaction takes away what a watch might want to begin with.

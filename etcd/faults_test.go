@@ -154,30 +154,30 @@ func TestALateRequestOfACancelledAcquireIsRefused(t *testing.T) {
 // token has been deleted, the third one finds that somebody else was faster. Then the first one reaches the server.
 func TestALateRequestIsRefusedAfterTheLockWasTaken(t *testing.T) {
 	t.Parallel()
-	e := testserver.StartEtcd(t)
+	e, name := testserver.SharedEtcd(t), t.Name()
 	c, other := client(t, e.Addr()), open(t, one(e))
-	_, err := c.Put(long(t), "fencelock/n%shared", "the token")
+	_, err := c.Put(long(t), "fencelock/"+name+"%shared", "the token")
 	require.NoError(t, err)
 	come, result := make(chan struct{}), make(chan *pb.TxnResponse, 1)
 	var requests int
 	var lock fencelock.Lock
 	l := tapped(t, e, delayedIf(func(txn *pb.TxnRequest) bool {
-		if !writes(txn, etcd.QueuePrefix("fencelock/n")) {
+		if !writes(txn, etcd.QueuePrefix("fencelock/"+name)) {
 			return false
 		}
 		requests++
 		if requests == 3 {
-			lock = acquire(t, other, "n")
+			lock = acquire(t, other, name)
 		}
 		return requests == 1
 	}, come, result))
-	kept := acquire(t, l, "kept")
-	_, err = l.TryAcquire(long(t), "n")
+	kept := acquire(t, l, name+"/kept")
+	_, err = l.TryAcquire(long(t), name)
 	require.ErrorIs(t, err, fencelock.ErrHeld)
 	release(t, lock)
 	close(come)
 	require.False(t, (<-result).Succeeded)
-	require.Empty(t, queue(t, c, "n"))
+	require.Empty(t, queue(t, c, name))
 	release(t, kept)
 }
 

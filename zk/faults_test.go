@@ -24,9 +24,7 @@ import (
 )
 
 // A busy lock gets beyond 2147483647 within weeks. The test changes the counter in the snapshot of a real server.
-func TestOneHolderWhereTheCounterWraps(t *testing.T) {
-	t.Parallel()
-	z := testserver.StartZooKeeper(t, testserver.NoReaping, "-Dzookeeper.digest.enabled=false")
+func oneHolderWhereTheCounterWraps(t *testing.T, z *testserver.ZooKeeper) {
 	release(t, acquire(t, open(t, one(z)), "n"))
 	z.Restart() // takes a snapshot of what it has
 	z.Kill()

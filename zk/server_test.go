@@ -32,13 +32,14 @@ var noHeartbeats = fencelock.TTL(2 * time.Minute)
 
 func TestWhatTheServerCounts(t *testing.T) {
 	t.Parallel()
-	run := inTurns(t, testserver.NoReaping)
+	run := inTurns(t, testserver.NoReaping, "-Dzookeeper.digest.enabled=false")
 	run("RequestsOfAnUncontendedLock", requestsOfAnUncontendedLock)
 	run("TryAcquireOfATakenLockWritesNothing", tryAcquireOfATakenLockWritesNothing)
 	run("AReleaseWakesOneWaiter", aReleaseWakesOneWaiter)
 	run("RepeatedWaitsShareOneWatch", repeatedWaitsShareOneWatch)
 	run("Status", status)
 	run("StatusOutlivesAnIdleSession", statusOutlivesAnIdleSession)
+	run("OneHolderWhereTheCounterWraps", oneHolderWhereTheCounterWraps) // last, because it edits the server's data
 }
 
 func TestAServerWithOtherSettings(t *testing.T) {
