@@ -96,6 +96,8 @@ func peerOf(who string) string {
 	switch kind, _, _ := strings.Cut(who, ","); kind {
 	case "pg.NewLease", "pgsql.NewLease":
 		return pgTableName
+	case "pg.NewAdvisory":
+		return byHand
 	case "mysql.NewAdvisory", "mysql.NewLease":
 		return mysqlTableName
 	}
