@@ -13,22 +13,17 @@ import (
 // This file lets the fence of WithFence travel with BEGIN and COMMIT, for a client that can replace
 // these with scripts. That saves three of the eight round trips of a job.
 //
-//	clearMark; BEGIN; limitIdle; limitWait; admission; requireMark
-//	the function
-//	requireEither; COMMIT
+//	clearMark; BEGIN; limitIdle; limitWait; upsert; requireMark    fn    requireEither; COMMIT
 //
-// A script has no parameters and no results. So the admission gets its values as digits, and
-// requireMark answers with an error, after which the server skips the rest of the script. The
-// server parses and plans a script in each call. These small statements cost it less than half of
-// what [admit] does.
+// A script has no parameters and no results. So upsert gets its values as digits, and requireMark
+// answers with an error. The server plans a script anew in each call, so it does not use the long
+// statement [admit], which costs twice as much as these small ones.
 //
 // The ID of the transaction would show that the function has not begun another one, but a script
-// cannot tell it to us. So the transaction gets two marks that end with it:
-//
-//   - The first is the setting fencelock.admitted. RESET ALL removes it.
-//   - The second is a lock on the view pg_cursors, which nothing in the transaction can release.
-//     Any view would do that programs do not read. The table of the fences would not, because the
-//     function may use it again after COMMIT AND CHAIN. An open cursor would keep a snapshot.
+// cannot tell it to us. So the transaction gets two marks that end with it. The first is the
+// setting fencelock.admitted, which RESET ALL removes. The second is a lock on pg_cursors, a view
+// that programs do not read. A lock on the table of the fences would not do, because the function
+// may use that table again after COMMIT AND CHAIN. An open cursor would keep a snapshot.
 
 const unmarked = "fencelock: the token is stale, or this is not its transaction"
 
@@ -38,8 +33,7 @@ const unmarked = "fencelock: the token is stale, or this is not its transaction"
 const clearMark = `SET LOCAL fencelock.admitted = '` + unmarked + `'`
 
 // limitIdle sets the two timeouts that [admit] explains to $1 milliseconds.
-const limitIdle Statement = `
-SET LOCAL idle_in_transaction_session_timeout = $1; SET LOCAL tcp_user_timeout = $1;`
+const limitIdle Statement = ` SET LOCAL idle_in_transaction_session_timeout = $1; SET LOCAL tcp_user_timeout = $1;`
 
 // limitWait saves lock_timeout, and sets it to $1 milliseconds unless it is shorter. It also takes
 // the second mark: the server locks the view but does not read it, so that needs no privilege.
@@ -48,22 +42,18 @@ WITH mark AS (SELECT FROM pg_cursors)
 SELECT CASE WHEN nullif(set_config('fencelock.lock_timeout', current_setting('lock_timeout'), true), '0')::interval <= '$1 ms'
 	THEN NULL ELSE set_config('lock_timeout', '$1', true) END;`
 
-// admitPlain and admitStrict have the rules of [admit]. They set the first mark only if the server
-// has written the row, so a trigger that suppresses the row refuses the token.
+// upsert has the rules of [admit]. It sets the first mark only if the server has written the row,
+// so a trigger that suppresses the row refuses the token.
 //
-// $1 key and $2 label, both in hex, $3 token
-const (
-	admitPlain = insertFence + `'0')
-ON CONFLICT (key) DO UPDATE SET claimed = $3 WHERE f.claimed <= $3` + setMark
-	admitStrict = insertFence + `$3)
-ON CONFLICT (key) DO UPDATE SET claimed = $3, written = $3 WHERE f.claimed <= $3 AND f.written < $3` + setMark
-
-	insertFence Statement = `
+// $1 key and $2 label, both in hex, $3 token, $4 written for a new row, $5 the rule for an old row
+const upsert Statement = `
 INSERT INTO fencelock_fences AS f (key, name, claimed, written)
-VALUES (E'\\x$1', convert_from(E'\\x$2', 'UTF8'), $3, `
-	setMark Statement = `
+VALUES (E'\\x$1', convert_from(E'\\x$2', 'UTF8'), $3, $4) ON CONFLICT (key) DO UPDATE $5
 RETURNING set_config('fencelock.admitted', '1', true);`
-)
+
+// The rules of upsert for the token $1, without and with Strict.
+const plainRule Statement = `SET claimed = $1 WHERE f.claimed <= $1`
+const strictRule Statement = `SET claimed = $1, written = $1 WHERE f.claimed <= $1 AND f.written < $1`
 
 // requireMark fails if the first mark still has the text of clearMark, and restores lock_timeout.
 // A cast raises the error, because a role may lack the privilege for a DO block.
@@ -75,10 +65,8 @@ SELECT current_setting('fencelock.admitted')::int, set_config('lock_timeout', cu
 const hasEither Statement = `current_setting('fencelock.admitted', true) = '1'
 	OR EXISTS (SELECT FROM pg_lock_status() WHERE relation = 'pg_cursors'::regclass AND pid = pg_backend_pid())`
 
-// requireEither fails like requireMark unless hasEither is true.
+// requireEither fails like requireMark unless hasEither is true. readEither returns whether it is.
 const requireEither = `SELECT (CASE WHEN ` + hasEither + ` THEN '1' ELSE '` + unmarked + `' END)::int`
-
-// readEither returns whether requireEither would pass.
 const readEither = `SELECT (` + hasEither + `) IS TRUE`
 
 // isUnmarked reports whether err is that of requireMark or requireEither.
@@ -98,14 +86,15 @@ func (f FencedTx) Scripts(level string) (begin, commit string) {
 	if idle > 0 {
 		begin += inline(limitIdle, strconv.FormatInt(idle, 10))
 	}
-	admission, key := admitPlain, f.fence.Prefix+f.name
+	key, token := f.fence.Prefix+f.name, strconv.FormatInt(int64(f.token), 10)
+	written, rule := "'0'", plainRule
 	if f.fence.Strict {
-		admission = admitStrict
+		written, rule = token, strictRule
 	}
+	admission := inline(upsert, HexKey(key), hex.EncodeToString([]byte(sqlkit.Label(key))), token, written, inline(rule, token))
 	// The names of the tables come last, because they may contain a $.
-	insert := f.fence.Tables.names.Replace(inline(admission,
-		HexKey(key), hex.EncodeToString([]byte(sqlkit.Label(key))), strconv.FormatInt(int64(f.token), 10)))
-	return begin + inline(limitWait, strconv.FormatInt(wait, 10)) + insert + requireMark, string(requireEither + "; COMMIT")
+	begin += inline(limitWait, strconv.FormatInt(wait, 10)) + f.fence.Tables.names.Replace(admission) + requireMark
+	return begin, string(requireEither + "; COMMIT")
 }
 
 // inline replaces the parameters $1 to $9 of a statement with values.
