@@ -76,7 +76,7 @@ func TestWithFence(t *testing.T) {
 
 func TestWithFenceChecksWhatPgxWouldNot(t *testing.T) {
 	t.Parallel()
-	ctx, db := t.Context(), testserver.SharedPostgres(t).NewDatabase(t)
+	ctx, db := t.Context(), testserver.EmptyPostgres(t)
 	pool, err := pgxpool.New(ctx, db.URL())
 	require.NoError(t, err)
 	defer pool.Close()

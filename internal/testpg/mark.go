@@ -87,7 +87,8 @@ func user(t *testing.T, db *testserver.Postgres) string {
 	return pgx.Identifier{config.User}.Sanitize()
 }
 
-func (c Client) aRestrictedRoleCommits(t *testing.T, db *testserver.Postgres) {
+func (c Client) aRestrictedRoleCommits(t *testing.T, _ *testserver.Postgres) {
+	db := newDatabase(t) // no later test may inherit this catalog
 	if db.Strings("SHOW is_superuser")[0] != "on" {
 		t.Skip("only a superuser can change the privileges of the catalog")
 	}

@@ -101,7 +101,9 @@ func RunWithFence(t *testing.T, c Client) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			test(t, newDatabase(t))
+			db := testserver.EmptyPostgres(t)
+			createTables(t, db)
+			test(t, db)
 		})
 	}
 }
