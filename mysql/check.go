@@ -134,7 +134,7 @@ func (c *checker) version() checkup.Answer {
 	case err != nil:
 		return checkup.Unknown(fmt.Sprintf("the server calls its version %q", text), upgrade)
 	case slices.Compare(have, least) < 0:
-		return checkup.Failure(text+" is too old: it lacks SKIP LOCKED, which renewals, NewRow and Prune need", upgrade).SkipTrial()
+		return checkup.Failure(text+" is too old: it lacks SKIP LOCKED, which renewals, row locks and pruning need", upgrade).SkipTrial()
 	}
 	return checkup.OK(text)
 }
@@ -143,7 +143,7 @@ func (c *checker) session() checkup.Answer {
 	switch {
 	case strings.EqualFold(c.variables["completion_type"], "CHAIN"):
 		return checkup.Failure("with completion_type=CHAIN, a lock or a token would not be committed, so Lockers refuse it",
-			"add completion_type=0 to the DSN").SkipTrial().EndSurvey() // the pool refuses every statement
+			"set completion_type=0 in the DSN").SkipTrial().EndSurvey() // the pool refuses every statement
 	case !isOn(c.variables["autocommit"]):
 		return checkup.OK("autocommit is off, which costs two more round trips for each statement")
 	}

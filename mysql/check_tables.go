@@ -50,13 +50,13 @@ func (c *checker) format(ctx context.Context) (a checkup.Answer, err error) {
 		case isDenied(failure): // the question about the privileges reports it
 			continue
 		case n == errNoTable || n == errNoDatabase:
-			return unusable(name+" does not exist", "if this is the right database, run fencelock migrate; in Go, look at TablePrefix, too")
+			return unusable(name+" does not exist", "if this is the right database, run fencelock migrate; in Go, check the option TablePrefix, too")
 		case failure != nil:
 			return a, failure
 		case t.suffix == "locks" && isFormat1(columns):
 			return unusable("the tables are those of an earlier release", "run fencelock migrate, as docs/upgrading.md says")
 		case t.suffix == "locks" && !slices.Contains(columns, "cancelled"):
-			return unusable("no release has made the table "+name, "use another database; in Go, you can also choose another TablePrefix")
+			return unusable("no release has made the table "+name, "use another database; in Go, you can also change the option TablePrefix")
 		}
 		found, failure := c.engineAndKey(ctx, t.suffix, t.query)
 		if failure != nil {
@@ -83,7 +83,7 @@ func (c *checker) engineAndKey(ctx context.Context, suffix, merge string) (check
 	case len(engine) == 0:
 		return checkup.Unknown("the catalog does not describe "+name+" as a table", "look up whether it is that of mysql/schema.sql"), nil
 	case engine[0] != "InnoDB":
-		return c.writeNothing(checkup.Failure(name+" is not InnoDB; without row locks and transactions, TxLock, NewRow and the fence exclude nobody",
+		return c.writeNothing(checkup.Failure(name+" is not InnoDB; without transactions, row locks and the fence exclude nobody",
 			"run ALTER TABLE "+name+" ENGINE = InnoDB; which blocks writes to the table while it runs")), nil
 	case len(keys) == 0:
 		return c.writeNothing(checkup.Failure(name+" lacks its primary key, so a name can have several rows, and locks or fences exclude nobody",
@@ -124,7 +124,7 @@ func (c *checker) rights(ctx context.Context) (checkup.Answer, error) {
 	case lacking[0] == locks || lacking[0] == rows && c.sessions != nil && c.sessions.method == (rowMethod{}):
 		return checkup.Failure(message+", which locks in this database and the trial of this check need", fix).SkipTrial().EndSurvey(), nil
 	default:
-		return checkup.Warning(message+", so TxLock or the fence does not work", fix), nil
+		return checkup.Warning(message+", so transaction locks or the fence do not work", fix), nil
 	}
 }
 
@@ -152,9 +152,9 @@ func (c *checker) triggers(ctx context.Context) (checkup.Answer, error) {
 		message, fix := "a trigger on "+c.locks+" hides new tokens, so ", "find it with SHOW TRIGGERS, and drop it, unless an online schema change is running; an audit that relies on it then misses this table"
 		switch {
 		case errors.Is(err, errNoTokens) && c.sessions != nil:
-			return checkup.Failure(message+"session locks, TxLock and NewTokens fail", fix).SkipTrial(), nil
+			return checkup.Failure(message+"session locks, transaction locks and token sources fail", fix).SkipTrial(), nil
 		case errors.Is(err, errNoTokens):
-			return checkup.Warning(message+"a lease takes three round trips, and TxLock and NewTokens fail", fix), nil
+			return checkup.Warning(message+"a lease takes three round trips, and transaction locks and token sources fail", fix), nil
 		case err != nil:
 			return checkup.Answer{}, err
 		}
@@ -209,5 +209,5 @@ func (c *checker) databases(ctx context.Context) (checkup.Answer, error) {
 			"look up whether they have another fencelock.Prefix"), nil
 	}
 	return checkup.Unknown(message+"if your code switches with USE, each database has a holder of its own",
-		fmt.Sprintf("look up whether it does; in Go, mysql.TablePrefix(%q) names the database", c.database+"."+prefix)), nil
+		fmt.Sprintf("look up whether it does; in Go, the option TablePrefix(%q) names the database", c.database+"."+prefix)), nil
 }

@@ -169,7 +169,7 @@ func TestCheckOfTheTables(t *testing.T) {
 
 	s.Exec("DROP TABLE fencelock_locks")
 	s.Exec("CREATE TABLE fencelock_locks (id INT)")
-	check(t, mysql.NewLease, db).Require(t, "tables", isFailure, "another TablePrefix")
+	check(t, mysql.NewLease, db).Require(t, "tables", isFailure, "TablePrefix")
 }
 
 func TestCheckOfSeveralDatabases(t *testing.T) {
@@ -407,8 +407,12 @@ func TestFiftyChecksFitIntoADefaultServer(t *testing.T) {
 				})
 			}
 			eventually(t, func() bool { return server.refused.Load() > 50 }, "the checks are refused")
-			for _, c := range others {
-				_ = c.Close()
+			for i, c := range others {
+				if style == "lease" && i < 80 { // so that the racers have to wait, too
+					t.Cleanup(func() { _ = c.Close() })
+				} else {
+					_ = c.Close()
+				}
 			}
 		})
 	}

@@ -70,6 +70,11 @@ func (d patientLeases) Queue(ctx context.Context, r lease.Request) (lease.Grant,
 	return sqlkit.AwaitConnection(ctx, isFull, func() (lease.Grant, error) { return d.leases.Queue(ctx, r) })
 }
 
+func (d patientLeases) Release(ctx context.Context, r lease.Request, g lease.Grant) error {
+	_, err := sqlkit.AwaitConnection(ctx, isFull, func() (struct{}, error) { return struct{}{}, d.leases.Release(ctx, r, g) })
+	return err
+}
+
 // limitedTrial lets one trial of session locks at a time use a pool with a limit. Several could each
 // take a part of the connections, and wait for the rest.
 var limitedTrial = make(chan struct{}, 1)

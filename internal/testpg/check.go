@@ -234,6 +234,10 @@ func (open Open) fiftyChecksFitIntoADefaultServer(t *testing.T) {
 	}
 	testlock.Eventually(t, func() bool { return strings.Contains(db.Log(), "too many connections") }, "a check is refused")
 	db.Exec("ALTER ROLE fencelock CONNECTION LIMIT -1")
+	checks.Wait()
+	testlock.Eventually(t, func() bool {
+		return len(db.Strings("SELECT pid FROM pg_stat_activity WHERE usename = 'fencelock'")) <= 50
+	}, "each pool keeps one connection, so the server has room for others")
 }
 
 func (open Open) listsPageByPage(t *testing.T) {

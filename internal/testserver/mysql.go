@@ -148,6 +148,7 @@ func newMySQL(program, dir string, args []string) (*MySQL, error) {
 	if err != nil {
 		return nil, err
 	}
+	_ = os.Remove(filepath.Join(data, "auto.cnf")) // MySQL's server UUID, which a replica may not share
 	options := filepath.Join(dir, mysqlOptionFile)
 	if err = os.WriteFile(options, []byte("[mysqld]\ninnodb_flush_log_at_trx_commit=2\n"), 0o644); err != nil {
 		return nil, err
