@@ -14,8 +14,8 @@ type Checker interface {
 	//
 	// The trial acquires, renews and hands over a lock, and races eight attempts for it, or fewer on
 	// SQL servers. It locks up to 32 names that begin with "fencelock-check/", and two unless checks
-	// overlap. Any number of processes may check at once. The trial reports no events to [Observe].
-	// Its findings are:
+	// overlap. What else a check writes also has such a name, except for S3's folder "checks/". Any
+	// number of processes may check at once. The trial reports no events to [Observe]. Its findings are:
 	//
 	//   - trial is always there. It is never ok if the trial was left out, as on a server that is
 	//     read-only, or because another finding says why it would fail.

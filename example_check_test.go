@@ -12,7 +12,7 @@ import (
 )
 
 // A service refuses to start only if Check has proven a failure.
-func ExampleChecker_startUp() {
+func ExampleChecker() {
 	checkLocks := func(ctx context.Context, locker fencelock.Checker, log *slog.Logger) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()

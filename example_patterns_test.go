@@ -11,25 +11,6 @@ import (
 	"github.com/fencelock/fencelock/semaphore"
 )
 
-// A service refuses to start if its locks are not safe.
-func ExampleChecker() {
-	ctx, locker := context.Background(), newLocker(mem.NewServer())
-	start := func() error {
-		findings, err := locker.Check(ctx)
-		if err != nil {
-			return err
-		}
-		for _, f := range findings {
-			if f.Level == fencelock.LevelFailure {
-				return errors.New(f.String())
-			}
-		}
-		return nil
-	}
-	fmt.Println(start())
-	// Output: <nil>
-}
-
 func ExampleLister() {
 	ctx, locker := context.Background(), newLocker(mem.NewServer(), fencelock.Holder("web-3"))
 	defer locker.Close(ctx)

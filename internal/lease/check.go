@@ -19,9 +19,6 @@ type Checkup struct {
 	// reached. It runs before the trial, and again if that fails.
 	Survey func(ctx context.Context) (checkup.Report, error)
 
-	// Settings is a Survey that cannot leave the trial out. It is used if Survey is nil.
-	Settings func(ctx context.Context) ([]fencelock.Finding, error)
-
 	// NewDriver returns the driver for one of the Racers+2 contenders of the trial, with these
 	// settings. The attempts of different contenders must meet on the server, like those of different
 	// processes. The trial calls Idle when it is over. It holds up to two locks at a time, while one
@@ -107,10 +104,6 @@ func (l *Locker) check(ctx context.Context, c Checkup) ([]fencelock.Finding, err
 func (c Checkup) survey(ctx context.Context) (checkup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
-	if c.Survey == nil {
-		findings, err := c.Settings(ctx)
-		return checkup.Report{Findings: findings}, err
-	}
 	return c.Survey(ctx)
 }
 
