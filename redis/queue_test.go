@@ -397,7 +397,9 @@ func TestAWaiterThatWasCutOffGivesTheLockBack(t *testing.T) {
 			t.Parallel()
 			s := testserver.StartRedis(t)
 			p := testserver.NewProxy(t, s.Addr())
-			holder, l := open(t, dial(t, s.Addr())), open(t, client(dial(t, s.Addr()), dial(t, p.Addr())))
+			// With its retries, a newer go-redis dials for so long that a call would outlast the cut.
+			cut := dial(t, p.Addr(), func(o *goredis.Options) { o.MaxRetries = -1 })
+			holder, l := open(t, dial(t, s.Addr())), open(t, client(dial(t, s.Addr()), cut))
 			lock, other := acquire(t, holder, "n"), acquire(t, holder, "other")
 			const ttl = time.Second
 			got := wants(t, s, l, "n", fencelock.TTL(ttl))
