@@ -320,7 +320,7 @@ func (d *driver) warnOfEviction(ctx context.Context) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 			defer cancel()
 			if p := d.node.Policy(ctx); p != "" && p != "noeviction" {
-				d.warn(ctx, "", fmt.Errorf("redis: the server may evict locks, because its maxmemory-policy is %s; set it to noeviction", p))
+				d.warn(ctx, "", fmt.Errorf("redis: the server may evict locks, because its maxmemory-policy is %s; locks need noeviction, so see docs/redis.md#set-up-the-server before you change a server that is also a cache", p))
 			}
 		})
 	})

@@ -43,7 +43,11 @@ func ExampleNew() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 
 	err = fencelock.WithLock(context.Background(), locker, "invoices/2026-11",
 		func(ctx context.Context, token fencelock.Token) error {
@@ -63,7 +67,11 @@ func ExampleNew_cluster() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 }
 
 // The data is in Redis, too. The fence refuses the write if a later holder has read it in the meantime.
@@ -74,7 +82,11 @@ func ExampleFence() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 	fence, err := redis.NewFence(client)
 	if err != nil {
 		log.Fatal(err)
@@ -117,7 +129,11 @@ func ExampleMinReplicas() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 	_, err = locker.TryAcquire(context.Background(), "invoices/2026-11")
 	if errors.Is(err, redis.ErrReplicas) {
 		fmt.Println("the replicas are behind, so the lock was released again")

@@ -36,7 +36,11 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 
 	err = fencelock.WithLock(context.Background(), locker, "invoices/2026-11",
 		func(ctx context.Context, token fencelock.Token) error {
@@ -63,7 +67,11 @@ func ExampleTokens() {
 		fmt.Println(err)
 		return
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 	// Output: fencelock: redlock.New: got 0 nodes, but the number must be odd; use 3 or 5 independent nodes
 }
 
@@ -78,7 +86,11 @@ func ExampleNodeTimeout() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing)
+	}()
 }
 
 func ExampleNew() {

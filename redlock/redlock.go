@@ -27,8 +27,9 @@
 // one, because the second has the greater token.
 //
 // The nodes must be masters that fail independently and have no replicas to fail over to. They must remember the tokens
-// after a restart, which takes the settings appendonly yes and appendfsync always, and must not evict keys; see
-// docs/redlock.md. If nodes do lose their data, only clocks keep the tokens rising.
+// after a restart, which takes an append-only file with appendfsync always, and must not evict keys.
+// docs/redis.md#persistence says how to turn that file on without erasing the data. If nodes do lose
+// their data, only clocks keep the tokens rising.
 //
 // # Keys
 //

@@ -97,8 +97,8 @@ func voteOf(res redisnode.Result, b block) (vote, error) {
 	}
 	text, _ := res.Value.(string)
 	f := strings.SplitN(text, " ", 5)
-	verdict := map[string]verdict{replyHeld: held, replyStale: stale, replyAhead: ahead}[f[0]]
-	if len(f) < 5 || verdict == silent {
+	refusal := map[string]verdict{replyHeld: held, replyStale: stale, replyAhead: ahead}[f[0]]
+	if len(f) < 5 || refusal == silent {
 		return vote{}, res.Unexpected()
 	}
 	counter, err := parseToken(f[1])
@@ -106,7 +106,7 @@ func voteOf(res redisnode.Result, b block) (vote, error) {
 	if err != nil || err2 != nil || now == 0 {
 		return vote{}, res.Unexpected()
 	}
-	v := vote{verdict: verdict, counter: counter, now: now, left: redisnode.Millis(f[3]), holder: f[4]}
+	v := vote{verdict: refusal, counter: counter, now: now, left: redisnode.Millis(f[3]), holder: f[4]}
 	if len(f[4]) > attemptLength {
 		v.holder, v.text = f[4][:attemptLength], f[4][attemptLength+1:]
 	}
