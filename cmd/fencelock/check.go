@@ -6,9 +6,11 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v3"
 
@@ -113,22 +115,24 @@ func (o *output) finding(f fencelock.Finding) string {
 	return text.String()
 }
 
-// wrap breaks a text into printable lines of at most width characters, at blanks where it can.
+// unbreakable matches a word. Blanks between backquotes belong to it.
+var unbreakable = regexp.MustCompile("(?:`[^`]*`|[^ ])+")
+
+// wrap breaks a text into printable lines of at most width characters, at blanks where it can. A
+// command in backquotes stays in one line, however long it is, so that it can be pasted.
 func wrap(text string, width int) (lines []string) {
-	rest := []rune(oneLine(strings.Join(strings.Fields(text), " ")))
-	for len(rest) > width {
-		end := width
-		for end > 0 && rest[end] != ' ' {
-			end--
+	for _, word := range unbreakable.FindAllString(oneLine(strings.Join(strings.Fields(text), " ")), -1) {
+		last := len(lines) - 1
+		switch {
+		case last >= 0 && utf8.RuneCountInString(lines[last]+" "+word) <= width:
+			lines[last] += " " + word
+		case strings.Contains(word, "`"):
+			lines = append(lines, word)
+		default:
+			for part := range slices.Chunk([]rune(word), width) {
+				lines = append(lines, string(part))
+			}
 		}
-		next := end + 1
-		if end == 0 {
-			end, next = width, width
-		}
-		lines, rest = append(lines, string(rest[:end])), rest[next:]
-	}
-	if len(rest) > 0 {
-		lines = append(lines, string(rest))
 	}
 	return lines
 }

@@ -115,3 +115,13 @@ func TestAFindingFitsIn100ColumnsAndShowsNoPassword(t *testing.T) {
 	object := (&output{json: true, secrets: []string{"zq zq"}}).finding(fencelock.Finding{ID: "trial", Level: fencelock.LevelOK, Message: "a zq zq"})
 	require.JSONEq(t, `{"id":"trial","level":"ok","message":"a xxxxx","fix":""}`, object)
 }
+
+func TestACommandInAFixStaysInOneLine(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"`CONFIG SET appendonly yes`,", "`ACL SETUSER job" + strings.Repeat(" +get", 30) + "`"} {
+		for before := range 80 {
+			fix := strings.Repeat("x", before) + " run " + command + " and go on"
+			require.Contains(t, (&output{}).finding(fencelock.Finding{Message: "m", Fix: fix}), command)
+		}
+	}
+}

@@ -23,28 +23,28 @@ var rewordings = []struct {
 	{goOption("Prefix"), "--prefix $1"},
 	{goOption("Retention"), "--retention $1"},
 	{regexp.MustCompile(`the option NodeTimeout\(\S+\) or the TTL|the option TTL`), "--ttl"},
+	{regexp.MustCompile(`\bset the TTL to\b`), "use --ttl"},
 	{regexp.MustCompile(`(a new|another) (?:fencelock\.)?Prefix\b`), "$1 --prefix"},
 
 	// Options that it does not have.
-	{regexp.MustCompile(`(?:(?:, and check| or in) the option| and) TablePrefix`), ""},
-	{regexp.MustCompile(`; [^;]*(?:MinReplicas\(|the option (?:Schema|TablePrefix))[^;]*`), ""},
+	{regexp.MustCompile(`(?:, and check| or in) the option TablePrefix`), ""},
+	{regexp.MustCompile(`; [^;]*(?:in Go, |MinReplicas\(|the option (?:Schema|TablePrefix))[^;]*`), ""},
 
 	// Functions that are commands.
-	{regexp.MustCompile(`call (?:\w+\.)?(?:Migrate|Prune)(?: now and then)?, or (run[ :\w]* fencelock)`), "$1"},
 	{regexp.MustCompile(`call (?:\w+\.)?Migrate(?:,? or run \w+/schema\.sql(?: \([^()]*\))?)?`), "run fencelock migrate"},
-	{regexp.MustCompile(`call (?:\w+\.)?Prune\b`), "run fencelock prune"},
-	{regexp.MustCompile(`\b(?:pg|mysql)\.Migrate\b`), "fencelock migrate"},
 	{regexp.MustCompile(`\b(use|that) Status\b`), "$1 fencelock status"},
+	{regexp.MustCompile(`\band Prune\b`), "and fencelock prune"},
 	{regexp.MustCompile(`\bbut Break\b`), "but fencelock release"},
 
 	// Constructors and settings of clients, which are parts of the URL.
 	{regexp.MustCompile(`\b(use|or) (?:\w+\.)?NewLease(?: or TxLock)?`), "$1 leases (a URL without +advisory or +row)"},
+	{regexp.MustCompile(`\bNewRow\b`), "+row locks"},
 	{regexp.MustCompile(`create the client with redis\.NewClusterClient|pass a redis\.ClusterClient`), "begin the URL with redis+cluster://"},
 	{regexp.MustCompile(`use redis\.NewFailoverClient`), "begin the URL with redis+sentinel://"},
 	{regexp.MustCompile(`\bin the DSN\b`), "in the URL"},
 	{regexp.MustCompile(`\bReadTimeout: `), "?read_timeout="},
 	{regexp.MustCompile(`\bReadTimeout\b`), "read_timeout"},
-	{regexp.MustCompile(`\bMaxRetries: `), "?max_retries="},
+	{regexp.MustCompile(`, MaxRetries: `), "&max_retries="},
 	{regexp.MustCompile(`\bMaxRetries\b`), "max_retries"},
 }
 
