@@ -117,7 +117,7 @@ func (f *folder) checkRights(ctx context.Context) (checkup.Answer, error) {
 	message, fix := "the server denies "+strings.Join(denied, "; and "), "in the account's policy, "+strings.Join(fixes, "; ")
 	switch {
 	case put != nil || get != nil || getMissing != nil:
-		return fatal(checkup.Failure(message, fix)), nil
+		return fatal(checkup.Failure(message, fix)), nil //nolint:nilerr // the denials are the finding
 	case denied != nil:
 		return checkup.Warning(message, fix), nil
 	case !hasFence:
