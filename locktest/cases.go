@@ -27,10 +27,6 @@ func canStick(b Backend) bool { return b.Stick != nil }
 func canPause(b Backend) bool { return b.Worker != nil && pauseProcess != nil }
 func isFair(b Backend) bool   { return !b.Unfair }
 
-// usesEngine is for what the engine of this module does beyond the promises of package fencelock.
-// ScopeDriver declares that a Locker is built on it.
-func usesEngine(b Backend) bool { return b.Scope == ScopeDriver }
-
 // hasTime is false with -short, for cases that wait for ten seconds or more.
 func hasTime(Backend) bool { return !testing.Short() }
 
@@ -75,7 +71,7 @@ var waitingCases = []testCase{
 	{name: "LossReportedInTimeAfterSlowGrant", run: lossReportedInTimeAfterSlowGrant, scope: ScopeDriver},
 	{name: "BreakAcceptsTokenOfPassedLock", run: breakAcceptsTokenOfPassedLock, scope: ScopeDriver},
 	{name: "CancelledWaiterLeavesQueueSoon", run: cancelledWaiterLeavesQueueSoon, scope: ScopeDriver},
-	{name: "WaiterThatExitsLeavesQueue", run: waiterThatExitsLeavesQueue, scope: ScopeDriver, applies: usesEngine},
+	{name: "WaiterThatExitsLeavesQueue", run: waiterThatExitsLeavesQueue, scope: ScopeDriver},
 	{name: "LossReportedInTimeAfterSlowQueuedGrant", run: lossReportedInTimeAfterSlowQueuedGrant, scope: ScopeDriver},
 	{name: "LosingOneLockKeepsOthers", run: losingOneLockKeepsOthers, scope: ScopeDriver},
 	{name: "ServerErrorsAreNotErrHeld", run: serverErrorsAreNotErrHeld, scope: ScopeDriver},
