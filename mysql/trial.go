@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
@@ -36,7 +37,7 @@ func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	like := func(set option.Set) settings { return settings{set, c.tables, c.pool} }
 	return l.engine.Check(ctx, lease.Checkup{
 		Survey: func(ctx context.Context) (checkup.Report, error) {
-			return sqlkit.AwaitConnection(ctx, isFull, func() (checkup.Report, error) { return c.survey(ctx) })
+			return backoff.AwaitConnection(ctx, isFull, func() (checkup.Report, error) { return c.survey(ctx) })
 		},
 		NewDriver: func(set option.Set) (lease.Driver, error) { return patient(l.recipe.newDriver(like(set))), nil },
 		// A lease needs no connection of its own while it waits for its slot.
@@ -63,15 +64,15 @@ func patient(d lockDriver) lease.Driver {
 type patientLeases struct{ *leases }
 
 func (d patientLeases) Try(ctx context.Context, r lease.Request) (lease.Grant, error) {
-	return sqlkit.AwaitConnection(ctx, isFull, func() (lease.Grant, error) { return d.leases.Try(ctx, r) })
+	return backoff.AwaitConnection(ctx, isFull, func() (lease.Grant, error) { return d.leases.Try(ctx, r) })
 }
 
 func (d patientLeases) Queue(ctx context.Context, r lease.Request) (lease.Grant, error) {
-	return sqlkit.AwaitConnection(ctx, isFull, func() (lease.Grant, error) { return d.leases.Queue(ctx, r) })
+	return backoff.AwaitConnection(ctx, isFull, func() (lease.Grant, error) { return d.leases.Queue(ctx, r) })
 }
 
 func (d patientLeases) Release(ctx context.Context, r lease.Request, g lease.Grant) error {
-	_, err := sqlkit.AwaitConnection(ctx, isFull, func() (struct{}, error) { return struct{}{}, d.leases.Release(ctx, r, g) })
+	_, err := backoff.AwaitConnection(ctx, isFull, func() (struct{}, error) { return struct{}{}, d.leases.Release(ctx, r, g) })
 	return err
 }
 

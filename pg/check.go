@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/session"
-	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 // Check tries the locks out, and looks at the server, the tables, the role's privileges and the
@@ -77,7 +77,7 @@ func (s *sessions) pooling(ctx context.Context) (pgstore.Pooling, error) {
 	if err != nil {
 		return ofPool, err
 	}
-	c, err := sqlkit.AwaitConnection(ctx, pgstore.IsFull, func() (*conn, error) {
+	c, err := backoff.AwaitConnection(ctx, pgstore.IsFull, func() (*conn, error) {
 		return s.db.openSession(ctx, s.method, min(s.ttl, 10*time.Second)) // it waits this long for a full pooler
 	})
 	switch {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -52,7 +53,7 @@ func (p sharedPool) Conn(ctx context.Context) (Conn, error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	c, err := sqlkit.AwaitConnection(ctx, IsFull, func() (Conn, error) { return p.Pool.Conn(ctx) })
+	c, err := backoff.AwaitConnection(ctx, IsFull, func() (Conn, error) { return p.Pool.Conn(ctx) })
 	if err != nil {
 		<-p.lent
 		return nil, err

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
-	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 // Session is a connection that only we use. Its methods are called one at a time. Only Close may be called at any
@@ -74,7 +74,7 @@ func New(ttl time.Duration, open func(ctx context.Context) (Session, error)) *Dr
 func (d *Driver) AwaitConnections(isFull func(error) bool) {
 	open := d.open
 	d.open = func(ctx context.Context) (Session, error) {
-		return sqlkit.AwaitConnection(ctx, isFull, func() (Session, error) { return open(ctx) })
+		return backoff.AwaitConnection(ctx, isFull, func() (Session, error) { return open(ctx) })
 	}
 }
 
