@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
+	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -26,7 +27,15 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
 	}
-	testserver.Main(m)
+	// Before 9.24, Close of a client from NewFailoverClusterClient leaves its subscription at the
+	// sentinel open. These goroutines serve it; package redis starts none of their kind.
+	const client = "github.com/redis/go-redis/v9"
+	testserver.Main(m,
+		goleak.IgnoreAnyFunction(client+".(*sentinelFailover).listen"),
+		goleak.IgnoreAnyFunction(client+".(*channel).initMsgChan.func1"),
+		goleak.IgnoreAnyFunction(client+".(*channel).initHealthCheck.func1"),
+		goleak.IgnoreAnyFunction(client+"/internal/pool.(*ConnPool).tryDial"),
+	)
 }
 
 // dial returns a client that ends with the test.
