@@ -1,7 +1,6 @@
 package semaphore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -157,20 +156,20 @@ func rotate(slots []int) []int {
 // race calls queue and poll at the same time. The first one to return cancels the other, but both may
 // get a lock. If neither does, the error is that of the first.
 func race(ctx context.Context, queue, poll func(context.Context) (fencelock.Lock, error)) (queued, polled fencelock.Lock, err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	queueErr := make(chan error, 1)
 	go func() {
+		defer cancel()
 		lock, failure := queue(ctx)
 		if failure == nil {
 			queued = lock
 		}
-		cancel(cmp.Or(failure, option.ErrGotAnother))
 		queueErr <- failure
 	}()
 	lock, pollErr := poll(ctx)
 	pollWasFirst := ctx.Err() == nil
-	cancel(cmp.Or(pollErr, option.ErrGotAnother))
+	cancel()
 	switch err = <-queueErr; {
 	case pollErr == nil:
 		return queued, lock, nil

@@ -1,12 +1,6 @@
 package lease
 
-import (
-	"context"
-	"errors"
-	"time"
-
-	"github.com/fencelock/fencelock/internal/option"
-)
+import "time"
 
 // cleanUpWait is how long the last waiter waits for the clean-up of its attempt. Its process may
 // exit next, and a place that stayed in the server's queue would block the lock for a TTL. Acquire
@@ -27,10 +21,10 @@ func (l *Locker) goForLocked(e *entry, f func()) {
 	})
 }
 
-// awaitCleanUp is called by a waiter that has left e because ctx has ended.
-func (l *Locker) awaitCleanUp(ctx context.Context, e *entry) {
+// awaitCleanUp is called by a waiter that has left e because its ctx has ended.
+func (l *Locker) awaitCleanUp(e *entry) {
 	l.mu.Lock()
-	wait := l.entries[e.entryID] != e && e.tasks > 0 && !errors.Is(context.Cause(ctx), option.ErrGotAnother)
+	wait := l.entries[e.entryID] != e && e.tasks > 0
 	if wait && e.cleanedUp == nil {
 		e.cleanedUp = make(chan struct{})
 	}

@@ -212,7 +212,7 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 		l.tasks.Done()
 		if decided {
 			if w.err != nil && ctx.Err() != nil {
-				l.awaitCleanUp(ctx, e)
+				l.awaitCleanUp(e)
 			}
 			return w.err
 		}
@@ -226,7 +226,7 @@ func (l *Locker) waitOnce(ctx context.Context, name string, w *waiter) error {
 		err := waitError(ctx, w, e.wasHeldLocked(w), e.heldErrorLocked(time.Now()), e.delay)
 		l.leaveLocked(e, w)
 		l.mu.Unlock()
-		l.awaitCleanUp(ctx, e)
+		l.awaitCleanUp(e)
 		return err
 	}
 	defer l.mu.Unlock()

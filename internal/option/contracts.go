@@ -1,9 +1,6 @@
 package option
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
 // The packages of this module reach each other through fencelock.Locker and fencelock.Lock. People
 // implement and wrap these, so they get no new methods. This file declares what the packages tell
@@ -19,10 +16,6 @@ func CancelMinHold(ctx context.Context) context.Context {
 
 // MinHoldCancelled reports whether ctx comes from CancelMinHold.
 func MinHoldCancelled(ctx context.Context) bool { return ctx.Value(cancelMinHoldKey{}) != nil }
-
-// ErrGotAnother is the cause with which a caller cancels an Acquire because it has got another lock.
-// Its process is not about to exit, so that Acquire does not wait for its clean-up.
-var ErrGotAnother = errors.New("the caller has got another lock")
 
 // StandIn is a Locker that gives out the locks of another one under the same names. WithLock takes
 // the two for one when it looks for nested calls. L is fencelock.Locker, which this package cannot
