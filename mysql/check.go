@@ -23,7 +23,7 @@ type checker struct {
 }
 
 var checkedVariables = []string{
-	"global.version", "global.innodb_flush_log_at_trx_commit", "global.log_bin", "global.sync_binlog", "global.innodb_doublewrite",
+	"global.version", "global.innodb_flush_log_at_trx_commit", "global.log_bin", "global.sync_binlog",
 	"global.read_only", "global.innodb_read_only", "session.transaction_read_only", "session.tx_read_only",
 	"session.autocommit", "session.completion_type", "global.wsrep_on", "global.gtid_slave_pos",
 	"global.group_replication_single_primary_mode",
@@ -174,10 +174,6 @@ func (c *checker) persistence() (a checkup.Answer) {
 	// with which InnoDB does not rely on that.
 	if sync := c.variables["sync_binlog"]; isOn(c.variables["log_bin"]) && sync != "1" && flush != "3" {
 		a = a.And(checkup.Warning("the binary log is on and sync_binlog is "+sync+loss, c.setGlobal("sync_binlog", "1")+cost))
-	}
-	if value, has := c.variables["innodb_doublewrite"]; has && !isOn(value) {
-		a = a.And(checkup.Warning("innodb_doublewrite is off, so a crash of the machine can corrupt the tables, unless the storage prevents torn pages, as ZFS does",
-			"add under [mysqld] in the server's option file: innodb_doublewrite=1, and restart the server. It will write each page twice"))
 	}
 	return a.Or(checkup.OK("a commit waits for the disk"))
 }

@@ -115,9 +115,6 @@ func TestFixesOfPersistenceSurviveARestart(t *testing.T) {
 	if testing.Short() {
 		return
 	}
-	s.AddOption("innodb_doublewrite=0")
-	s.Restart()
-	apply(t, s, persistence(isWarning, "innodb_doublewrite"))
 	s.Restart()
 	requireIntact()
 	persistence(isOK, "")

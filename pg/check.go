@@ -7,7 +7,6 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/backoff"
-	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/pgstore"
@@ -62,12 +61,6 @@ func (s *sessions) checkup() lease.Checkup {
 	contenders.AwaitConnections(pgstore.IsFull)
 	return s.db.Checkup(pgstore.SetUp{Kind: kind, Tenants: s.db.prepares, Pooler: s.pooling}, lease.Checkup{
 		NewDriver: func(option.Set) (lease.Driver, error) { return contenders, nil },
-		Explain: func(_ context.Context, err error) (a checkup.Answer) {
-			if errors.Is(err, errTransactionPooling) { // it may look like a broken connection
-				a = checkup.Failure(errTransactionPooling.Error(), "use NewLease, or connect to the server directly")
-			}
-			return a
-		},
 	})
 }
 
