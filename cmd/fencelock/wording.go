@@ -2,7 +2,13 @@
 
 package main
 
-import "regexp"
+import (
+	"encoding/hex"
+	"errors"
+	"regexp"
+
+	"github.com/fencelock/fencelock"
+)
 
 // The library's errors and findings tell Go programmers which function or option to use.
 // rewordings says the same in the terms of the command. They apply in this order.
@@ -53,10 +59,32 @@ func goOption(name string) *regexp.Regexp {
 	return regexp.MustCompile(`(?:option )?(?:\w+\.)?\b` + name + `\(([^()]+)\)`)
 }
 
-// reword replaces the Go in a text of the library: "use TTL(20s)" becomes "use --ttl 20s".
+// quoted matches what stands in quotes or backquotes: a name of the user's, or a command to paste.
+// An apostrophe within a word is no quote.
+var quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\B'[^' ]*'\B|` + "`[^`]*`")
+
+// reword replaces the Go in a text of the library: "use TTL(20s)" becomes "use --ttl 20s". What is
+// quoted stays as it is: it is written in hex while the rules apply, so that none of them matches it.
 func reword(text string) string {
+	text = replaceQuoted(text, func(s string) string { return hex.EncodeToString([]byte(s)) })
 	for _, r := range rewordings {
 		text = r.library.ReplaceAllString(text, r.command)
 	}
-	return text
+	return replaceQuoted(text, func(s string) string {
+		if plain, err := hex.DecodeString(s); err == nil {
+			return string(plain)
+		}
+		return s
+	})
+}
+
+// replaceQuoted replaces what stands between each pair of quotes by the result of f.
+func replaceQuoted(text string, f func(string) string) string {
+	return quoted.ReplaceAllStringFunc(text, func(s string) string { return s[:1] + f(s[1:len(s)-1]) + s[:1] })
+}
+
+// mayNameGo reports false for the errors that name a holder, a file or a program without quotes.
+// They have no advice for Go programmers.
+func mayNameGo(code int, err error) bool {
+	return !errors.Is(err, fencelock.ErrHeld) && code != exitFile && code != exitNotRunnable && code != exitNotFound
 }

@@ -3,9 +3,11 @@
 package main
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -41,4 +43,35 @@ func TestMessagesNameNoGo(t *testing.T) {
 			require.Contains(t, text, c.want)
 		})
 	}
+}
+
+func TestMessagesShowTheUsersWordsUnchanged(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	for _, name := range []string{"Wait(5)", "NewRow", `say"MaxRetries"`, "a; in Go, b"} {
+		run := func(option string) (int, string, string) {
+			return fence(t, on("redis://"+p.server.Addr()), "run", "--prefix", p.prefix, "--name", name, option, "true").wait()
+		}
+		code, _, stderr := run("--min-hold=1m")
+		require.Zero(t, code, stderr)
+		_, _, stderr = run("--try")
+		require.Contains(t, stderr, strconv.Quote(name)+" is held by")
+	}
+	d := newDesk(t)
+	require.Contains(t, d.must(exitNotFound, "fencelock replace --token 1 f -- ./NewRow"), "stat ./NewRow:")
+	require.Contains(t, d.must(exitFile, "fencelock admit --token 1 none/ReadTimeout"), "none/ReadTimeout")
+}
+
+func TestRewordingLeavesWhatIsQuoted(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{
+		"run `ACL SETUSER job ~MaxRetries/*`",
+		"GRANT SELECT ON `NewRow`.fencelock_locks TO 'ReadTimeout'@'%'",
+		`no answer; the lock "in Go, a" is lost`,
+		`acquire "say \"Wait(5)\"": refused`,
+	} {
+		assert.Equal(t, text, reword(text))
+	}
+	assert.Equal(t, `write --prefix "a(b)/" instead`, reword(`write Prefix("a(b)/") instead`))
+	assert.Equal(t, "the client's read_timeout is the server's", reword("the client's ReadTimeout is the server's"))
 }
