@@ -153,8 +153,6 @@ func TestTheTLSParametersOfOtherClientsAreRefused(t *testing.T) {
 		"mariadb+row://u@NOBODY/x?useSSL=true":          "tls=true",
 		"mysql://u@NOBODY/x?TLS=true":                   "tls=true",
 		"mysql://u@NOBODY/x?tls=true&cacert=ca.pem":     "SSL_CERT_FILE",
-		"postgres://u@NOBODY/x?ssl-mode=require":        "sslmode=verify-full",
-		"postgres://u@NOBODY/x?tls=true":                "sslmode=verify-full",
 		"redis://NOBODY?ssl=true":                       "rediss://",
 		"rediss+cluster://NOBODY?ssl_cert_reqs=require": "rediss://",
 		"redis+sentinel://NOBODY/m?tls=true":            "rediss://",
@@ -171,6 +169,7 @@ func TestTheTLSParametersOfOtherClientsAreRefused(t *testing.T) {
 	} {
 		code, _, stderr := fence(t, on(atNobody(t, url)), "status", "--name", "x", "--timeout", "100ms").wait()
 		require.Equal(t, exitUnreachable, code, "%s: %s", url, stderr)
+		require.NotContains(t, stderr, "is not known", url)
 	}
 }
 

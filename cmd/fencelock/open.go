@@ -29,6 +29,7 @@ type backend struct {
 	prune      func(context.Context) (int64, error)                        // nil except in SQL
 	unpruned   string                                                      // what happens to unused locks if there is no prune and they do not expire
 	disconnect func()                                                      // closes the client; nil if the Locker does it
+	warning    error                                                       // a likely mistake in the URL, which may work all the same
 }
 
 // opener creates a backend from a URL. Most of them do not connect to the servers yet.
@@ -83,6 +84,9 @@ func open(url string, out *output, opts ...fencelock.Option) (backend, error) {
 	b, err := openers[a.scheme][a.style](a, opts)
 	if err != nil {
 		return backend{}, fmt.Errorf("the %s URL: %w", a.scheme, err)
+	}
+	if b.warning != nil && a.ambiguity == "" { // otherwise it might quote a part of the password
+		out.warn(b.warning)
 	}
 	return b, nil
 }

@@ -36,9 +36,6 @@ func openPostgres(style func(*pgxpool.Pool, ...fencelock.Option) (*pg.Locker, er
 		if err != nil {
 			return backend{}, err
 		}
-		if err = a.refuseForeignTLS(maps.Keys(config.ConnConfig.RuntimeParams)); err != nil {
-			return backend{}, err
-		}
 		config.MaxConns = max(config.MaxConns, 2)
 		if config.ConnConfig.ConnectTimeout == 0 {
 			config.ConnConfig.ConnectTimeout = defTimeout
@@ -51,6 +48,8 @@ func openPostgres(style func(*pgxpool.Pool, ...fencelock.Option) (*pg.Locker, er
 		b, err := with(l, err, pool.Close)
 		b.migrate = migrateTables(pg.Migrate, pool)
 		b.prune = func(ctx context.Context) (int64, error) { return pg.Prune(ctx, pool) }
+		// PostgreSQL refuses such a parameter, but a pooler may ignore it, and then the URL works.
+		b.warning = a.refuseForeignTLS(maps.Keys(config.ConnConfig.RuntimeParams))
 		return b, err
 	}
 }

@@ -120,3 +120,12 @@ func TestRedisGetsTLSAsThePageSays(t *testing.T) {
 	code, _, stderr := fence(t, env, "status", "--name", "x").wait()
 	require.Zero(t, code, stderr)
 }
+
+func TestAPoolerMayIgnoreATLSParameter(t *testing.T) {
+	t.Parallel()
+	db := testserver.SharedPostgres(t).NewDatabase(t)
+	pooler := testserver.PgBouncer(t, db, "ignore_startup_parameters = sslcompression")
+	code, _, stderr := fence(t, on(pooler.URL()+"&sslcompression=0"), "migrate").wait()
+	require.Zero(t, code, stderr)
+	require.Contains(t, stderr, `"sslcompression" is not known; for TLS, write sslmode=verify-full`)
+}
