@@ -21,9 +21,10 @@ import (
 //
 // The ID of the transaction would show that the function has not begun another one, but a script
 // cannot tell it to us. So the transaction gets two marks that end with it. The first is the
-// setting fencelock.admitted, which RESET ALL removes. The second is a lock on pg_cursors, a view
-// that programs do not read. A lock on the table of the fences would not do, because the function
-// may use that table again after COMMIT AND CHAIN. An open cursor would keep a snapshot.
+// setting fencelock.admitted, which RESET ALL removes. The second is a RowShareLock on the view
+// pg_cursors, which no program has a reason to take. A lock that reading takes, or one on the table
+// of the fences, would not do, because the function may take it again after COMMIT AND CHAIN. An
+// open cursor would keep a snapshot.
 
 const unmarked = "fencelock: the token is stale, or this is not its transaction"
 
@@ -38,7 +39,7 @@ const limitIdle Statement = ` SET LOCAL idle_in_transaction_session_timeout = $1
 // limitWait saves lock_timeout, and sets it to $1 milliseconds unless it is shorter. It also takes
 // the second mark: the server locks the view but does not read it, so that needs no privilege.
 const limitWait Statement = `
-WITH mark AS (SELECT FROM pg_cursors)
+WITH mark AS (SELECT FROM pg_catalog.pg_cursors FOR SHARE)
 SELECT CASE WHEN nullif(set_config('fencelock.lock_timeout', current_setting('lock_timeout'), true), '0')::interval <= '$1 ms'
 	THEN NULL ELSE set_config('lock_timeout', '$1', true) END;`
 
@@ -60,14 +61,19 @@ const strictRule Statement = `SET claimed = $1, written = $1 WHERE f.claimed <= 
 const requireMark = `
 SELECT current_setting('fencelock.admitted')::int, set_config('lock_timeout', current_setting('fencelock.lock_timeout'), true)`
 
-// hasEither is true if this transaction has one of the marks. Otherwise it is false or NULL.
-// pg_lock_status copies the server's whole table of locks, so it runs only if the first mark is gone.
-const hasEither Statement = `current_setting('fencelock.admitted', true) = '1'
-	OR EXISTS (SELECT FROM pg_lock_status() WHERE relation = 'pg_cursors'::regclass AND pid = pg_backend_pid())`
+// hasEither is true if this transaction has one of the marks. Otherwise it is false.
+//
+// pg_lock_status copies the server's whole table of locks, and a role may lack the privilege for it.
+// The server would check that privilege even for a subquery that it never runs. So the query is a
+// string, which ts_rewrite runs only if the first mark is gone; a row turns "no" into "yes". DO and
+// query_to_xml also run strings, but operators are more likely to have revoked those.
+const hasEither Statement = `CASE current_setting('fencelock.admitted', true) WHEN '1' THEN true ELSE
+	'yes' = ts_rewrite('no', 'SELECT ''no''::tsquery, ''yes''::tsquery FROM pg_lock_status()
+		WHERE relation = ''pg_catalog.pg_cursors''::regclass AND mode = ''RowShareLock'' AND pid = pg_backend_pid()') END`
 
 // requireEither fails like requireMark unless hasEither is true. readEither returns whether it is.
 const requireEither = `SELECT (CASE WHEN ` + hasEither + ` THEN '1' ELSE '` + unmarked + `' END)::int`
-const readEither = `SELECT (` + hasEither + `) IS TRUE`
+const readEither = `SELECT ` + hasEither
 
 // isUnmarked reports whether err is that of requireMark or requireEither.
 func isUnmarked(err error) bool {

@@ -62,6 +62,8 @@ func (c Client) onlyTheAdmittedTransactionCommits(t *testing.T, db *testserver.P
 			{"DELETE FROM fencelock_fences WHERE name = 'fencelock/x'", "RESET ALL"},
 			{"INSERT INTO fencelock_fences VALUES (uuid_send(gen_random_uuid()), '', 1, 0)", "RESET ALL"},
 			{"SELECT name FROM fencelock_fences WHERE name = 'fencelock/x' FOR UPDATE", "RESET ALL"},
+			{"SELECT name FROM pg_cursors", "RESET ALL"},
+			{"SELECT definition FROM pg_views WHERE viewname LIKE 'pg_c%'", "RESET ALL"}, // it locks these views
 			{"SAVEPOINT s", "RESET ALL", "ROLLBACK TO s"},
 			{"RESET ALL", "SAVEPOINT s", "ROLLBACK TO s"},
 		} {
@@ -101,6 +103,16 @@ func (c Client) aRestrictedRoleCommits(t *testing.T, _ *testserver.Postgres) {
 	require.NoError(t, with(t.Context(), "x", 1, write("plain")))
 	require.NoError(t, with(t.Context(), "x", 2, statements("RESET ALL", "INSERT INTO log VALUES ('reset')"), pg.Strict()))
 	require.Equal(t, []string{"plain", "reset"}, entries(db))
+
+	// Only a function that has removed the first mark needs to see the server's locks.
+	db.Exec("REVOKE ALL ON FUNCTION pg_lock_status(), pg_cursor() FROM PUBLIC; TRUNCATE log")
+	for _, idle := range []time.Duration{0, time.Hour} {
+		require.NoError(t, with(t.Context(), "x", 2, write(idle.String()), pg.IdleTimeout(idle)))
+		err := with(t.Context(), "x", 2, statements("COMMIT AND CHAIN", "INSERT INTO log VALUES ('not fenced')"), pg.IdleTimeout(idle))
+		require.Error(t, err)
+		require.NotErrorIs(t, err, pg.ErrCommitUnknown)
+	}
+	require.Equal(t, []string{"0s", "1h0m0s"}, entries(db))
 }
 
 // CREATE INDEX CONCURRENTLY waits for every transaction of the database that has an older snapshot.
