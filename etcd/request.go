@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -143,6 +144,12 @@ func endWith(ctx, other context.Context) (context.Context, func()) {
 func withGrace(ctx context.Context, timeout time.Duration) (context.Context, func()) {
 	call, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	timer := time.AfterFunc(timeout, cancel)
-	stop := context.AfterFunc(ctx, func() { timer.Reset(50 * time.Millisecond) })
+	stop := context.AfterFunc(ctx, func() {
+		if errors.Is(context.Cause(ctx), lease.ErrOverdue) { // Release has had its grace
+			cancel()
+		} else {
+			timer.Reset(50 * time.Millisecond)
+		}
+	})
 	return call, func() { stop(); timer.Stop(); cancel() }
 }

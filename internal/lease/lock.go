@@ -126,6 +126,9 @@ func (k *lock) Valid() time.Duration {
 // all but the worst cases, so that the process may exit when Release has returned.
 const sendTimeout = 80 * time.Millisecond
 
+// ErrOverdue is the cause of a context that sendTimeout has ended. The driver has no time left then.
+var ErrOverdue = fmt.Errorf("%w", context.DeadlineExceeded)
+
 // Release passes the lease on to the next waiter of this process, or asks the server to release it. If another call has
 // begun to do that, it waits for its result. If the time set by MinHold is not over, the lock stays taken, see keep.go.
 func (k *lock) Release(ctx context.Context) error {
@@ -182,11 +185,11 @@ func (k *lock) Release(ctx context.Context) error {
 // release asks the server to release the lease of k. If the result is unknown, it is asked again in the background.
 func (l *Locker) release(ctx context.Context, k *lock) error {
 	s := k.lease
-	call, timeout := ctx, callTimeout(s.request.TTL)
+	call, timeout, cause := ctx, callTimeout(s.request.TTL), context.DeadlineExceeded
 	if ctx.Err() != nil {
-		call, timeout = context.WithoutCancel(ctx), sendTimeout
+		call, timeout, cause = context.WithoutCancel(ctx), sendTimeout, ErrOverdue
 	}
-	call, cancel := context.WithTimeout(call, timeout)
+	call, cancel := context.WithTimeoutCause(call, timeout, cause)
 	sent := time.Now()
 	err := l.sendRelease(call, k)
 	cancel()
