@@ -153,12 +153,15 @@ func (c *checker) session() checkup.Answer {
 // setGlobal returns the advice to change a variable for good.
 func (c *checker) setGlobal(name, value string) string {
 	if c.isMariaDB() {
-		return "as an administrator, run SET GLOBAL " + name + " = " + value + "; " + inOptionFile + name + "=" + value
+		return "as an administrator, run SET GLOBAL " + name + " = " + value + "; " + inOptionFile("the line "+name+"="+value)
 	}
 	return "as an administrator, run SET PERSIST " + name + " = " + value + "; which lasts after a restart"
 }
 
-const inOptionFile = "to make it last, add under [mysqld] in the server's option file: "
+// inOptionFile puts no punctuation after a value, because the server would not start with a copy of it.
+func inOptionFile(lines string) string {
+	return "to make it last, add " + lines + " under [mysqld] in the server's option file"
+}
 
 func (c *checker) persistence() (a checkup.Answer) {
 	const loss = ", so a crash of the machine can lose leases and what the fence has admitted"

@@ -96,7 +96,7 @@ func (c *checker) failover(ctx context.Context) (checkup.Answer, error) {
 		return checkup.Warning("replication is asynchronous, so "+loss, semiSync+
 			". First, on each replica, "+c.setGlobal("rpl_semi_sync_slave_enabled", "ON")+", and run STOP SLAVE IO_THREAD; START SLAVE IO_THREAD; "+
 			"Then, on this server, run SET GLOBAL rpl_semi_sync_master_timeout = 600000, GLOBAL rpl_semi_sync_master_enabled = ON; "+
-			inOptionFile+"rpl_semi_sync_master_timeout=600000 and rpl_semi_sync_master_enabled=ON"), nil
+			inOptionFile("the lines rpl_semi_sync_master_timeout=600000 and rpl_semi_sync_master_enabled=ON")), nil
 	}
 	return checkup.OK("no replica is connected"), nil
 }

@@ -30,15 +30,14 @@ func check(t *testing.T, style constructor, db *sql.DB, opts ...fencelock.Option
 
 var (
 	statementInFix = regexp.MustCompile(`(SET|GRANT|ALTER|CREATE|INSERT|RENAME|STOP|START) [^;]*;`)
-	optionInFix    = regexp.MustCompile(`\w+=\w+`)
+	optionInFix    = regexp.MustCompile(`\w+=\S+`) // a full stop after the value would keep the server from starting
 )
 
 // apply does what a fix says. An administrator's session has another database than the service.
 func apply(t *testing.T, s *testserver.MySQL, fix string) {
 	t.Helper()
 	statements := statementInFix.FindAllString(fix, -1)
-	_, lasting, _ := strings.Cut(fix, "[mysqld]")
-	options := optionInFix.FindAllString(lasting, -1)
+	options := optionInFix.FindAllString(fix, -1)
 	require.NotZero(t, len(statements)+len(options), fix)
 	admin := s.NewDatabase(t)
 	for _, statement := range statements {
