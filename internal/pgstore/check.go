@@ -102,8 +102,9 @@ func (c *checker) row(ctx context.Context, s Statement, args []any, dest ...any)
 }
 
 // alterSystem returns the advice to change a setting. ALTER SYSTEM fails in a list of statements.
+// It also refuses a line break in a value, and the command wraps no text in backquotes.
 func alterSystem(assignment string) string {
-	return "as a superuser, run ALTER SYSTEM SET " + assignment + "; which lasts after a restart, and then, by itself, SELECT pg_reload_conf();"
+	return "as a superuser, run `ALTER SYSTEM SET " + assignment + ";` which lasts after a restart, and then, by itself, `SELECT pg_reload_conf();`"
 }
 
 func (c *checker) version(ctx context.Context) (checkup.Answer, error) {

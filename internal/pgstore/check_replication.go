@@ -41,9 +41,12 @@ SELECT current_setting('synchronous_standby_names'), current_setting('synchronou
 	coalesce((SELECT string_agg(slot_name, ', ') FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active), '')`
 
 // listSenders returns the name and sync_state of each receiver of WAL, and whether it is a standby.
-// Every role sees them, but sync_state needs pg_read_all_stats. A base backup confirms no commit.
+// Every role sees them, but their state needs pg_read_all_stats. A base backup confirms no commit.
+// An archiver, such as pg_receivewal or Barman, writes WAL and replays none. By default it confirms
+// only full segments, so commits that wait for it hang.
 const listSenders = `
-SELECT application_name, coalesce(sync_state, ''), application_name <> 'pg_receivewal'
+SELECT application_name, coalesce(sync_state, ''), application_name !~ 'receive_?wal'
+	AND (write_lsn IS NULL OR replay_lsn IS NOT NULL)
 	AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical')
 FROM pg_stat_replication r WHERE application_name <> 'pg_basebackup' ORDER BY 1`
 
@@ -112,7 +115,8 @@ func (c *checker) failover(ctx context.Context) (checkup.Answer, error) {
 	const risk = ", so a failover can lose locks and what the fence has admitted"
 	names := fmt.Sprintf("FIRST %d (%s)", len(all.standbys), strings.ReplaceAll(strings.Join(all.standbys, ", "), "'", "''"))
 	waitForAll := "never promote a standby that may lack commits. Or make commits wait for each standby, at the cost that the writes of " +
-		"every client hang while one is down or lags: " + alterSystem("synchronous_standby_names = '"+names+"'")
+		"every client hang while one is down or lags. Leave out the name of any backup tool, or they hang at once: " +
+		alterSystem("synchronous_standby_names = '"+names+"'")
 	impostor := strings.Join(all.impostors, ", ") + " is no standby, but synchronous_standby_names lets it confirm commits in place of one" + risk
 	switch spare := len(all.standbys) > 0 && all.confirming > needed; {
 	case err != nil:

@@ -43,6 +43,7 @@ func RunCheck(t *testing.T, open Open) {
 		"FixesOfFailoverLast":    open.fixesOfFailoverLast,
 		"SeveralStandbys":        open.findsSeveralStandbys,
 		"LogicalConsumer":        open.findsALogicalConsumer,
+		"Archiver":               open.takesNoArchiverForAStandby,
 		"Version":                open.findsVersion,
 		"Refusals":               open.reportsRefusals,
 		"OneCutConnection":       open.oneCutConnectionIsNoFailure,
@@ -70,6 +71,9 @@ func apply(t testing.TB, db *testserver.Postgres, f fencelock.Finding) {
 	require.NotEmpty(t, statements, f)
 	require.NotContains(t, f.Fix, "; SELECT", "somebody would paste two statements into one psql -c")
 	for _, s := range statements {
+		if strings.Contains(s, "'") {
+			require.Contains(t, f.Fix, "`"+s+"`", "the command wraps other text, and the server refuses a line break in a value")
+		}
 		db.Exec(s)
 	}
 }

@@ -3,6 +3,8 @@ package testpg
 import (
 	"fmt"
 	"net"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -104,5 +106,31 @@ func (open Open) findsALogicalConsumer(t *testing.T) {
 	primary.Exec("GRANT pg_read_all_stats TO fencelock")
 	apply(t, primary, testlock.Check(t, l).Require(t, "failover", warning, "consumer"))
 	awaitSenders(t, primary, "consumer|async", "walreceiver|sync")
+	testlock.Check(t, l).Require(t, "failover", ok)
+}
+
+// pg_receivewal confirms WAL only when a segment is full, so commits that wait for it hang. Barman
+// runs it under another name.
+func (open Open) takesNoArchiverForAStandby(t *testing.T) {
+	skipIfShort(t)
+	primary := testserver.PostgresPair(t).Primary
+	createTables(t, primary)
+	archive := func(name string) {
+		program := filepath.Join(filepath.Dir(testserver.PostgresProgram(t)), "pg_receivewal")
+		archiver := exec.CommandContext(t.Context(), program, "--no-loop", "--status-interval=1", "--directory", t.TempDir(),
+			"--dbname", strings.Replace(primary.URL(), "fencelock@", "postgres@", 1)+"&application_name="+name)
+		require.NoError(t, archiver.Start())
+		t.Cleanup(func() { _ = archiver.Wait() })
+		testlock.Eventually(t, func() bool {
+			return len(primary.Strings("SELECT FROM pg_stat_replication WHERE write_lsn IS NOT NULL AND application_name = '"+name+"'")) == 1
+		}, name+" streams")
+	}
+	l := open(t, primary.URL())
+	archive("barman_receive_wal")
+	testlock.Check(t, l).Require(t, "failover", warning, `'FIRST 1 ("walreceiver")'`, "backup")
+	archive("archiver")
+	primary.Exec("GRANT pg_read_all_stats TO fencelock")
+	apply(t, primary, testlock.Check(t, l).Require(t, "failover", warning, `'FIRST 1 ("walreceiver")'`))
+	awaitSenders(t, primary, "archiver|async", "barman_receive_wal|async", "walreceiver|sync")
 	testlock.Check(t, l).Require(t, "failover", ok)
 }
