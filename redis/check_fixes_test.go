@@ -68,6 +68,19 @@ func TestTheFixForAFullServerKeepsTheDataAndLasts(t *testing.T) {
 	checkFinds(t, dial(t, s.Addr()))
 }
 
+// Redis does not repeat a failed rewrite by itself until the file has grown.
+func TestTheFixForAFailedRewriteKeepsTheDataAndLasts(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedisInUse(t, durableLines...)
+	obstacle := filepath.Join(s.Dir(), "appendonlydir", "temp-appendonly.aof.manifest")
+	require.NoError(t, os.Mkdir(obstacle, 0o700))
+	require.Error(t, dial(t, s.Addr()).BgRewriteAOF(long(t)).Err())
+	f := checkFinds(t, dial(t, s.Addr()), "warning persistence").Require(t, "persistence", warning, "has failed")
+	require.NoError(t, os.Remove(obstacle))
+	s.Follow(f.Fix)
+	checkFinds(t, dial(t, s.Addr()))
+}
+
 func TestTheFixForAMissingPrivilegeLastsAndOpensNoForeignKey(t *testing.T) {
 	t.Parallel()
 	const prefix = "my app*/" // an ACL cannot contain the space, and must not take the star for a pattern

@@ -1,11 +1,13 @@
 package redis_test
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -71,7 +73,6 @@ func TestCheckDoesNotTrustAnAppendOnlyFileThatIsNotWrittenYet(t *testing.T) {
 	files := filepath.Join(s.Dir(), "appendonlydir")
 	require.NoError(t, os.RemoveAll(files))
 	require.NoError(t, os.WriteFile(files, nil, 0o600))
-	s.Do("MULTI")  // has no effect
 	s.Do("BGSAVE") // so that the rewrite is only scheduled, and CONFIG SET succeeds
 	s.Do("CONFIG", "SET", "appendonly", "yes")
 	s.Do("CONFIG", "SET", "rdb-key-save-delay", "0")
@@ -214,6 +215,32 @@ func TestCheckRepeatsATrialWhoseConnectionWasCut(t *testing.T) {
 	cut := p.CutReply(inTrial)
 	checkFinds(t, dial(t, p.Addr(), func(o *goredis.Options) { o.MaxRetries = -1 }))
 	cut.Wait()
+}
+
+func TestCheckDoesNotBlameTheLocksForAPoolThatIsBusy(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartDurableRedis(t)
+	busy := dial(t, s.Addr(), func(o *goredis.Options) { o.PoolSize, o.PoolTimeout, o.MaxRetries = 1, time.Millisecond, -1 })
+	taken := busy.Conn()
+	defer func() { _ = taken.Close() }()
+	require.NoError(t, taken.Ping(long(t)).Err())
+
+	checkFinds(t, &onceBusy{Client: dial(t, s.Addr()), busy: busy})
+	require.EqualValues(t, 1, busy.PoolStats().Timeouts)
+}
+
+// onceBusy sends the trial's first request through a client whose pool has no free connection.
+type onceBusy struct {
+	*goredis.Client
+	busy *goredis.Client
+	sent atomic.Bool
+}
+
+func (c *onceBusy) Process(ctx context.Context, cmd goredis.Cmder) error {
+	if strings.Contains(cmd.String(), "fencelock-check/0") && !c.sent.Swap(true) {
+		return c.busy.Process(ctx, cmd)
+	}
+	return c.Client.Process(ctx, cmd)
 }
 
 func TestCheckDoesNotBlameTheLocksForAServerThatStalls(t *testing.T) {

@@ -172,7 +172,8 @@ func (e *Exam) persistence() checkup.Answer {
 			"run `CONFIG SET appendonly yes` and "+always+andDuring+" on the running server, because editing its file and restarting it erases all data"+steps+e.needs.Otherwise)
 	case e.info["aof_last_bgrewrite_status"] == "err":
 		return checkup.Warning("the last rewrite of the append-only file has failed; if it was the first, a restart can erase all data",
-			"do not restart the server; remove the cause that its log names, and "+written)
+			"do not restart the server; remove the cause that its log names, and run `BGREWRITEAOF`, which loads the disk for all clients; "+
+				written+"; if appendonly is new, only then run "+lastingConfig)
 	case fsync != "" && fsync != "always":
 		return checkup.Warning("appendfsync is "+fsync+", so a crash can forget the latest "+loses, "run "+always+andDuring+steps+e.needs.Otherwise)
 	case andDuring != "":
@@ -204,8 +205,11 @@ func (e *Exam) failover() checkup.Answer {
 	return checkup.OK("no replica is connected, and no Sentinel watches the server")
 }
 
-// IsInterruption reports whether err says that the server cannot serve a call for a while.
-func IsInterruption(err error) bool { return ServerText(err) != "" && !IsAnswer(err) }
+// IsInterruption reports whether err says that the server or the client's pool cannot serve a call
+// for a while. go-redis 9.7 does not export the error of its pool.
+func IsInterruption(err error) bool {
+	return ServerText(err) != "" && !IsAnswer(err) || strings.Contains(err.Error(), "redis: connection pool timeout")
+}
 
 func (n *Node) timeouts(needs Needs) checkup.Answer {
 	const fix, cost = "ReadTimeout: 3 * time.Second", "; this applies to all commands of the client, so give the locks their own client if others need more time"

@@ -63,7 +63,7 @@ func (r *Redis) Follow(advice string) {
 		case words[0] == "INFO":
 			section = words[len(words)-1]
 		case m[1] == "ACL SAVE" && !hasACLFile, m[1] == "CONFIG REWRITE" && hasACLFile:
-		case words[0] == "CONFIG", words[0] == "ACL":
+		case words[0] == "CONFIG", words[0] == "ACL", words[0] == "BGREWRITEAOF":
 			r.Do(words...)
 		}
 	}
