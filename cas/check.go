@@ -38,14 +38,10 @@ func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 		Survey:      l.checkStore,
 		NewDriver:   func(set option.Set) (lease.Driver, error) { return newDriver(l.store, set), nil },
 		Interrupted: func(err error) bool { return errors.Is(err, ErrThrottled) || own != nil && own.Interrupted(err) },
-		Explain: func(_ context.Context, err error) checkup.Answer {
-			if !errors.Is(err, ErrDenied) {
-				return checkup.Answer{}
-			}
-			return checkup.Forbidden(err, "allow reads and writes of the records whose keys contain fencelock-check, in the account's rights and the store's policies")
-		},
-		Polls:   !watches,
-		WakeFix: "allow the client to watch, and let no proxy buffer the replies",
+		Denied:      func(err error) bool { return errors.Is(err, ErrDenied) },
+		DeniedFix:   "allow reads and writes of the records whose keys contain fencelock-check, in the account's rights and the store's policies",
+		Polls:       !watches,
+		WakeFix:     "allow the client to watch, and let no proxy buffer the replies",
 	})
 }
 

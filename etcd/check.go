@@ -35,11 +35,14 @@ const (
 // What etcd does not tell the client's user is of [fencelock.LevelUnknown]. Check sees neither
 // auto-compaction nor the client's keepalive settings.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
+	keys := strings.ReplaceAll(escape(l.engine.Key("fencelock-check/")), "'", `'\''`)
 	return l.engine.Check(ctx, lease.Checkup{
 		Survey:      l.checkCluster,
 		Interrupted: func(err error) bool { return isTemporary(err) || code(err) == codes.DeadlineExceeded },
-		Explain:     l.explainTrial,
-		WakeFix:     "let etcd's watch streams through any proxy between the client and the members",
+		Denied:      isDenied,
+		DeniedFix: "for a ROLE of the user, run `etcdctl role grant-permission --prefix ROLE readwrite '" + keys + "'`; " +
+			"the keys of your locks need the same permission",
+		WakeFix: "let etcd's watch streams through any proxy between the client and the members",
 	})
 }
 
@@ -55,15 +58,6 @@ func (l *Locker) checkCluster(ctx context.Context) (checkup.Report, error) {
 		checkup.Known("quota", checkQuota(s)),
 		checkup.Known("members", checkMembers(s)),
 		checkup.Known("ttl", checkTTL(s, l.ttl)))
-}
-
-func (l *Locker) explainTrial(_ context.Context, err error) checkup.Answer {
-	if !isDenied(err) {
-		return checkup.Answer{}
-	}
-	keys := strings.ReplaceAll(escape(l.engine.Key("fencelock-check/")), "'", `'\''`)
-	return checkup.Forbidden(err, "for a ROLE of the user, run `etcdctl role grant-permission --prefix ROLE readwrite '"+keys+"'`; "+
-		"the keys of your locks need the same permission")
 }
 
 func checkLogin(s survey) checkup.Answer {

@@ -200,14 +200,11 @@ func TestATrialThatIsLeftOutSendsNothingAndIsUnknown(t *testing.T) {
 	require.Empty(t, l.driver.server.records)
 }
 
-func TestABackendCanExplainAnErrorOfTheTrialButNotExcuseIt(t *testing.T) {
-	for want, explanation := range map[string]checkup.Answer{
-		"the standby is gone": checkup.Failure("the standby is gone", "start it"),
-		"locks do not work":   checkup.OK("never mind"),
-	} {
+func TestATrialThatIsDeniedIsAFailureThatNamesTheGrant(t *testing.T) {
+	for want, denied := range map[string]bool{"grant the names": true, "locks do not work": false} {
 		l := lockerThatTries(t, func(*driver, string) error { return errors.New("refused") })
 		findings, err := l.engine.Check(t.Context(), lease.Checkup{
-			Survey: survey(), Explain: func(context.Context, error) checkup.Answer { return explanation },
+			Survey: survey(), Denied: func(error) bool { return denied }, DeniedFix: "grant the names",
 		})
 		require.NoError(t, err)
 		testlock.Findings(findings).Require(t, "trial", fencelock.LevelFailure, want)

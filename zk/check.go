@@ -36,13 +36,9 @@ func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 		Interrupted: func(err error) bool {
 			return errors.Is(err, zksession.ErrInterrupted) || errors.Is(err, zksession.ErrEnded)
 		},
-		Explain: func(_ context.Context, err error) checkup.Answer {
-			if !isDenied(err) {
-				return checkup.Answer{}
-			}
-			return checkup.Forbidden(err, grant)
-		},
-		WakeFix: "let ZooKeeper's watch events through any proxy between the client and the servers",
+		Denied:    isDenied,
+		DeniedFix: grant,
+		WakeFix:   "let ZooKeeper's watch events through any proxy between the client and the servers",
 	})
 }
 

@@ -40,10 +40,10 @@ type Checkup struct {
 	// say that a connection broke or a request timed out. Those of the standard library are known.
 	Interrupted func(err error) bool
 
-	// Explain may be nil. It may know the cause of an error of the trial, and may ask the server. An
-	// answer becomes the trial's finding, and the trial is not repeated. It is not asked about a
-	// broken promise, such as two holders.
-	Explain func(ctx context.Context, err error) checkup.Answer
+	// Denied may be nil. It reports whether an error of the trial says that the account may not use
+	// the check's names. DeniedFix is then the fix.
+	Denied    func(err error) bool
+	DeniedFix string
 
 	// Polls means that this kind of Locker never wakes its waiters, so that is no finding.
 	Polls bool
@@ -124,8 +124,8 @@ func (l *Locker) judgeTrial(ctx context.Context, c Checkup) (checkup.Report, err
 		if ctx.Err() != nil {
 			return checkup.Report{}, err
 		}
-		if explained, _ := verdict(c.explain(ctx, err)); explained.Findings != nil {
-			return explained, nil
+		if c.Denied != nil && c.Denied(err) {
+			return verdict(checkup.Forbidden(err, c.DeniedFix))
 		}
 		if !c.interrupted(err) {
 			// The error says something about the set-up only if the server still answers.
@@ -139,15 +139,6 @@ func (l *Locker) judgeTrial(ctx context.Context, c Checkup) (checkup.Report, err
 			return checkup.Report{}, err
 		}
 	}
-}
-
-func (c Checkup) explain(ctx context.Context, err error) checkup.Answer {
-	if c.Explain == nil {
-		return checkup.Answer{}
-	}
-	ctx, cancel := context.WithTimeout(ctx, stepLimit)
-	defer cancel()
-	return c.Explain(ctx, err)
 }
 
 // interrupted reports whether err is a broken connection or a timeout.
