@@ -517,13 +517,20 @@ func TestWaitersListenAgainAfterEachFailover(t *testing.T) {
 type pair struct {
 	*testserver.Pair
 	addr atomic.Value
+
+	// failingOver delays new connections while no server is the primary. A waiter that reached only
+	// replicas would fail.
+	failingOver sync.RWMutex
 }
 
 func namedPair(t *testing.T) (p *pair, byName func(*goredis.Options)) {
 	p = &pair{Pair: testserver.RedisPair(t)}
 	p.addr.Store(p.Primary.Addr())
 	return p, func(o *goredis.Options) {
+		o.PoolSize = 3 // go-redis tries four times, and each try may find a connection to the old primary
 		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			p.failingOver.RLock()
+			defer p.failingOver.RUnlock()
 			return new(net.Dialer).DialContext(ctx, network, p.addr.Load().(string))
 		}
 	}
@@ -532,9 +539,13 @@ func namedPair(t *testing.T) (p *pair, byName func(*goredis.Options)) {
 // failOver swaps the two servers, as before planned maintenance.
 func (p *pair) failOver(t *testing.T) {
 	t.Helper()
-	p.Primary.FailOver(p.Replica)
+	func() {
+		p.failingOver.Lock()
+		defer p.failingOver.Unlock()
+		p.Primary.FailOver(p.Replica)
+		p.addr.Store(p.Replica.Addr())
+	}()
 	eventually(t, func() bool { return p.Primary.Info("replication")["master_link_status"] == "up" }, "the old primary follows the new one")
-	p.addr.Store(p.Replica.Addr())
 	p.Primary, p.Replica = p.Replica, p.Primary
 }
 
