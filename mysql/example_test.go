@@ -37,14 +37,21 @@ func ExampleLocker_Check() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(ctx)
-	findings, err := locker.Check(ctx)
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
+	checking, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	findings, err := locker.Check(checking)
 	if err != nil {
-		log.Fatal(err)
+		log.Println("the check is incomplete:", err) // no reason not to start
 	}
 	for _, f := range findings {
-		if f.Level != fencelock.LevelOK {
-			log.Print(f)
+		log.Print(f)
+		if f.Level == fencelock.LevelFailure {
+			return
 		}
 	}
 }
@@ -59,7 +66,11 @@ func ExampleNewLease() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(ctx)
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
 
 	err = fencelock.WithLock(ctx, locker, "invoices/2026-11",
 		func(ctx context.Context, token fencelock.Token) error {
@@ -158,7 +169,11 @@ func ExampleWithFence() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(ctx)
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
 
 	err = fencelock.WithLock(ctx, locker, "invoice/7", func(ctx context.Context, token fencelock.Token) error {
 		return mysql.WithFence(ctx, db, "invoice/7", token, func(tx *sql.Tx) error {

@@ -29,7 +29,11 @@ func ExampleNewLease() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(ctx)
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
 
 	err = fencelock.WithLock(ctx, locker, "invoices/2026-11",
 		func(ctx context.Context, token fencelock.Token) error {
