@@ -118,8 +118,8 @@ var exceptions = map[string]struct {
 	"go -C examples run ./coupon":   {flags: "-d 3s"},
 	"go -C examples run ./transfer": {flags: "-d 3s"},
 
-	"go -C bench run . -goals -only job,job-remote,job-fsync,job-remote-fsync -d 500ms":             {flags: "-rounds 1 -d 100ms"},
-	"go -C bench run . -goals -only new,new-remote,solo,par,new-fsync,par-fsync -rounds 3 -d 500ms": {flags: "-rounds 1 -d 100ms"},
+	"go -C bench run . -goals -only job,job-remote,job-fsync,job-remote-fsync -rounds 9 -d 400ms":   {flags: "-rounds 1 -d 100ms"},
+	"go -C bench run . -goals -only new,new-remote,solo,par,new-fsync,par-fsync -rounds 7 -d 400ms": {flags: "-rounds 1 -d 100ms"},
 	"go -C bench run . -goals -only hot1ms,hot1ms-remote -rounds 3 -d 1s -plot ../docs/waits.svg":   {flags: "-rounds 1 -d 100ms -who redis -plot /dev/null"},
 	"go -C bench run . -goals -only spread -rounds 3 -d 1s":                                         {flags: "-rounds 1 -d 100ms -who redislock"},
 	"go -C bench run . -only hold,hold100k -who redis -rounds 1":                                    {flags: "-only hold"},

@@ -54,7 +54,7 @@ func TestGoalsFindWhatTheyAreAgainst(t *testing.T) {
 	})
 	want := []ratio{
 		{"new", "fencelock/pg.NewLease", "its own solo", "locks/s", 0.5, 0.85, 0, 50, 100},
-		{"solo", "fencelock/redis", "redislock", "locks/s", 0.9, 0.75, 0, 90, 100},
+		{"solo", "fencelock/redis", "redislock", "locks/s", 0.9, 0.65, 0, 90, 100},
 		{"new-remote", "fencelock/redis", "redislock", "locks/s", 0.8, 0, 0, 40, 50},
 		{"new-remote", "fencelock/redis", "redsync", "locks/s", 0.5, 0.9, 0, 40, 80},
 	}
