@@ -107,14 +107,18 @@ func TestWaitingReadersLearnTheNextHolderFromFewListings(t *testing.T) {
 		}
 		return true
 	}))
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	errs := make(chan error, readers)
+	var giveUps []func() error
 	for range readers {
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error, 1)
 		go func() {
 			_, err := l.Acquire(ctx, name, fencelock.Shared())
-			errs <- err
+			result <- err
 		}()
+		giveUps = append(giveUps, func() error {
+			cancel()
+			return <-result
+		})
 	}
 	eventually(t, func() bool { return len(queue(t, c, name)) == 3+readers }, "all are in the queue")
 	allHaveLooked := func() {
@@ -128,16 +132,20 @@ func TestWaitingReadersLearnTheNextHolderFromFewListings(t *testing.T) {
 	second := receive(t, next)
 	allHaveLooked()
 	t.Logf("%d readers: %d listings", readers, listings.Load())
-	require.Less(t, int(listings.Load()), readers/2)
+	require.Less(t, int(listings.Load()), readers*3/4, "a slow server gets up to 64, the most calls in flight")
 
-	cancel()
-	informed := 0
-	for range readers {
-		if held, ok := errors.AsType[*fencelock.HeldError](<-errs); ok && held.Holder == "second" {
-			informed++
+	// A reader knows no holder while its last look has timed out. So after a miss, the others get
+	// time to look again.
+	var misses []error
+	for _, giveUp := range giveUps[:20] {
+		err := giveUp()
+		if held, ok := errors.AsType[*fencelock.HeldError](err); !ok || held.Holder != "second" {
+			misses = append(misses, err)
+			require.Less(t, len(misses), 10, "%v", misses)
+			allHaveLooked()
 		}
 	}
-	require.Greater(t, informed, readers/2)
+	require.NoError(t, l.Close(long(t)))
 	release(t, second)
 	release(t, receive(t, third))
 }
