@@ -109,6 +109,8 @@ func (open Open) fixesOfPersistenceLast(t *testing.T) {
 		apply(t, db, open.check(t, db.URL()).Require(t, "persistence", warning, setting+" is off"))
 		awaitSetting(t, db, setting, "on")
 	}
+	// A release does not wait for the disk, so after the crash below, the last slot may be taken again.
+	require.Equal(t, []string{"2|0"}, db.Strings("SELECT count(*), count(owner) FROM fencelock_locks"), "the records of two checks")
 	if !testing.Short() {
 		db.Restart()
 	}
@@ -119,7 +121,6 @@ func (open Open) fixesOfPersistenceLast(t *testing.T) {
 		all.Require(t, id, ok)
 	}
 	require.Len(t, all, 11)
-	require.Equal(t, []string{"2|0"}, db.Strings("SELECT count(*), count(owner) FROM fencelock_locks"), "the records of three checks")
 }
 
 func (open Open) findsTables(t *testing.T) {
