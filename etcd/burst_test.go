@@ -25,7 +25,7 @@ func TestABurstIsNotTakenForSilence(t *testing.T) {
 	p := testserver.NewProxy(t, testserver.SharedEtcd(t).Addr())
 	p.Delay(testserver.ToClient, 500*time.Millisecond, 0)
 	failures := testlock.TryAtOnce(t, open(t, []string{p.Addr()}, fencelock.TTL(10*time.Second)), 1500)
-	p.Heal()
+	p.Delay(testserver.ToClient, 0, 0)
 	if len(failures) > 0 {
 		t.Errorf("%d calls have failed, the first with: %v", len(failures), failures[0])
 	}

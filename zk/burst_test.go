@@ -14,7 +14,7 @@ func TestABurstIsNotTakenForSilence(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
-	t.Parallel()
+	// Not parallel, because the bursts would slow down the server for tests with short TTLs.
 	for name, opts := range map[string][]fencelock.Option{"Exclusive": nil, "Shared": {fencelock.Shared()}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -23,7 +23,7 @@ func TestABurstIsNotTakenForSilence(t *testing.T) {
 			acquire(t, l, t.Name()) // keeps the folder
 			p.Delay(testserver.ToClient, 500*time.Millisecond, 0)
 			failures := testlock.TryAtOnce(t, l, 1500, opts...)
-			p.Heal()
+			p.Delay(testserver.ToClient, 0, 0)
 			if len(failures) > 0 {
 				t.Errorf("%d calls have failed, the first with: %v", len(failures), failures[0])
 			}
