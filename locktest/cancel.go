@@ -251,9 +251,9 @@ func acquireNeverReturnsExpiredLock(t *tester) {
 			t.Fatalf("Acquire(%.60q) still waits for a free lock %v after the link has healed", name, longWait)
 		}
 		if res.err != nil {
-			// Other errors are correct: the client may report that it could not reach the
-			// server.
-			if errors.Is(res.err, fencelock.ErrHeld) || errors.Is(res.err, context.DeadlineExceeded) {
+			// Other errors are correct: the client may report that it could not reach the server.
+			// That includes DeadlineExceeded, because it may have a timeout of its own.
+			if errors.Is(res.err, fencelock.ErrHeld) {
 				t.Errorf("the lock is free and the link is healed, but Acquire returned %v", res.err)
 			}
 			continue

@@ -2,6 +2,7 @@ package mem
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -99,6 +100,24 @@ func TestADriverThatWakesWaiters(t *testing.T) {
 	locktest.RunSynctest(t, func(*testing.T) locktest.Backend {
 		w := &wakeUps{waiters: make(map[chan struct{}]string)}
 		return withDriver(func(d *driver) lease.Driver { return wakingDriver{d, w} })
+	})
+}
+
+// impatientDriver has a client with a timeout of its own, such as pgx's connect_timeout. Its error
+// matches DeadlineExceeded although the caller's ctx has not ended.
+type impatientDriver struct{ *driver }
+
+func (d impatientDriver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error) {
+	g, err := d.driver.Queue(ctx, r)
+	if err == nil && time.Since(g.Since) >= r.TTL {
+		return lease.Grant{}, fmt.Errorf("the reply came too late: %w", context.DeadlineExceeded)
+	}
+	return g, err
+}
+
+func TestAClientWithATimeoutOfItsOwn(t *testing.T) {
+	locktest.RunSynctest(t, func(*testing.T) locktest.Backend {
+		return withDriver(func(d *driver) lease.Driver { return impatientDriver{d} })
 	})
 }
 
