@@ -65,7 +65,8 @@ func TestWaitersAreWokenInOrder(t *testing.T) {
 	t.Parallel()
 	e := start(t, 5)
 	dialPatient := func() *Locker { // only a message can explain that it gets the lock
-		l := dial(t, e.addrs(), fencelock.TTL(time.Minute))
+		// A holder's text would be stored by an early renewal, which the count below would include.
+		l := dial(t, e.addrs(), fencelock.TTL(time.Minute), fencelock.Holder(""))
 		l.driver.poll = time.Minute
 		return l
 	}

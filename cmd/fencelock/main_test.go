@@ -440,7 +440,8 @@ func TestStatus(t *testing.T) {
 	require.Equal(t, lock.Token().String(), s.Token)
 	require.InDelta(t, time.Hour.Milliseconds(), s.ForMS, 60_000)
 	require.WithinDuration(t, time.Now(), s.Since, time.Minute)
-	require.Regexp(t, `(?m)^held +yes, expires in 59m5\S+ unless renewed$`, ask())
+	// The whole hour is left in the millisecond of a renewal, and the first one comes after 100 ms.
+	require.Regexp(t, `(?m)^held +yes, expires in (59m\S+|1h0m0s) unless renewed$`, ask())
 	testlock.Release(t, lock)
 	require.Regexp(t, `(?m)^held +no$`, ask())
 	require.Contains(t, ask(), lock.Token().String()+", the last one")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/storytest"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -83,6 +84,12 @@ func TestALateReplicaMarksNothing(t *testing.T) {
 		require.NoError(t, b.close())
 	}()
 	_, err = a.run(t.Context(), "2026-12-02", func(ctx context.Context, token fencelock.Token) error {
+		// The first renewal, after 100 ms, stores the holder. If it came later than Break, a would
+		// notice the loss, and its write would not even reach the fence.
+		testlock.Eventually(t, func() bool {
+			s, err := b.locker.Status(ctx, name)
+			return err == nil && s.Holder != ""
+		}, "the first renewal")
 		// An operator thinks that a hangs, and takes its lock away.
 		require.NoError(t, b.locker.Break(ctx, name, token))
 		ran, err := b.run(context.WithoutCancel(ctx), "2026-12-03", func(context.Context, fencelock.Token) error { return nil })
