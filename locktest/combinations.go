@@ -96,7 +96,7 @@ func lateReleaseWithShared(t *tester) {
 	deliver()
 	t.checkTokens(former[0], next[0], false)
 	t.checkTokens(former[1], next[1], false)
-	// The third may share the token of the dead holder, because nobody has had the lock alone since.
+	// next[2] may have the token of former[2], because nobody has had that lock alone in between.
 	for _, lock := range next {
 		t.checkHeld(third, lock.Name())
 		t.release(lock)
