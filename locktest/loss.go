@@ -146,9 +146,12 @@ func lockSurvivesShortOutage(t *tester) {
 	}
 	for _, disturb := range outages {
 		l, link := t.newLockerWithLink(t.ttl(2 * t.backend.TTL))
-		locks = append(locks, t.acquire(l, t.newName()))
+		lock := t.acquire(l, t.newName())
+		locks = append(locks, lock)
 		disturb(link)
-		time.AfterFunc(t.backend.TTL*3/4, link.Heal)
+		// The outage covers a renewal after a third of the time. It is measured by Valid, because a
+		// backend may trust only half of the TTL, and the rest must outlast a stall of this process.
+		time.AfterFunc(lock.Valid()*3/8, link.Heal)
 	}
 	t.checkStaysHeld(locks[0], t.backend.TTL*5/2)
 	for _, lock := range locks {
