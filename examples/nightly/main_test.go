@@ -87,8 +87,8 @@ func TestALateReplicaMarksNothing(t *testing.T) {
 		// The first renewal, after 100 ms, stores the holder. If it came later than Break, a would
 		// notice the loss, and its write would not even reach the fence.
 		testlock.Eventually(t, func() bool {
-			s, err := b.locker.Status(ctx, name)
-			return err == nil && s.Holder != ""
+			s, statusErr := b.locker.Status(ctx, name)
+			return statusErr == nil && s.Holder != ""
 		}, "the first renewal")
 		// An operator thinks that a hangs, and takes its lock away.
 		require.NoError(t, b.locker.Break(ctx, name, token))
