@@ -65,7 +65,8 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 	w := waiter{d: d, r: r, messages: d.inbox.add(r.Attempt), place: -1}
 	g, err := w.wait(ctx)
 	d.inbox.remove(r.Attempt)
-	if err != nil && w.queuedAs != noQueue && !lease.IsDefinite(err) {
+	// The last request may have queued us even if its reply never came.
+	if err != nil && !lease.IsDefinite(err) && (w.queuedAs != noQueue || w.mode != noQueue) {
 		d.inbox.addFailed(r.Attempt, func() { d.undoInBackground(r) })
 	}
 	return g, err

@@ -389,9 +389,14 @@ func TestWaitersSurviveAReconnection(t *testing.T) {
 // Locker waits for another lock, the server takes the old waiter for alive and gives it the lock.
 func TestAWaiterThatWasCutOffGivesTheLockBack(t *testing.T) {
 	t.Parallel()
-	for name, client := range map[string]func(direct, cut *goredis.Client) redis.Client{
-		"WithItsSubscription":    func(_, cut *goredis.Client) redis.Client { return cut },
-		"WithoutItsSubscription": func(direct, cut *goredis.Client) redis.Client { return split{cut, direct} },
+	whole := func(_, cut *goredis.Client) redis.Client { return cut }
+	for name, c := range map[string]struct {
+		client func(direct, cut *goredis.Client) redis.Client
+		delay  time.Duration // of replies, so that the cut swallows the one that says "queued"
+	}{
+		"WithItsSubscription":       {client: whole},
+		"WithoutItsSubscription":    {client: func(direct, cut *goredis.Client) redis.Client { return split{cut, direct} }},
+		"BeforeItKnowsThatItQueued": {client: whole, delay: 150 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -399,12 +404,14 @@ func TestAWaiterThatWasCutOffGivesTheLockBack(t *testing.T) {
 			p := testserver.NewProxy(t, s.Addr())
 			// With its retries, a newer go-redis dials for so long that a call would outlast the cut.
 			cut := dial(t, p.Addr(), func(o *goredis.Options) { o.MaxRetries = -1 })
-			holder, l := open(t, dial(t, s.Addr())), open(t, client(dial(t, s.Addr()), cut))
+			holder, l := open(t, dial(t, s.Addr())), open(t, c.client(dial(t, s.Addr()), cut))
 			lock, other := acquire(t, holder, "n"), acquire(t, holder, "other")
 			const ttl = time.Second
+			p.Delay(testserver.ToClient, c.delay, 0)
 			got := wants(t, s, l, "n", fencelock.TTL(ttl))
 			attempt := s.Do("LINDEX", queueOf("fencelock/n"), "0").(string)[:32]
 			p.Cut()
+			p.Delay(testserver.ToClient, 0, 0)
 			require.Error(t, (<-got).Err)
 			time.Sleep(2 * ttl) // the Locker gives up after one TTL, which nothing shows
 			p.Heal()
