@@ -106,6 +106,8 @@ func TestThrottledWaiterSendsOneReadAndOneWritePerPause(t *testing.T) {
 			_, err := l.Acquire(t.Context(), name, fencelock.Wait(5*time.Minute))
 			require.ErrorIs(t, err, cas.ErrThrottled)
 			require.NoError(t, l.Close(t.Context()))
+			store.mu.Lock() // a request whose caller has given up still arrives
+			defer store.mu.Unlock()
 			require.Greater(t, len(store.sent), 10, "it must go on trying")
 			for i := 2; i < len(store.sent); i++ {
 				require.GreaterOrEqual(t, store.sent[i].Sub(store.sent[i-2]), pause, "request %d of %d", i, len(store.sent))
