@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -96,10 +97,7 @@ func (p *Proxy) Cut() {
 	p.tb.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.l != nil {
-		p.l.Close()
-		p.l = nil
-	}
+	p.stopListening()
 	p.closeConns()
 }
 
@@ -142,10 +140,7 @@ func (p *Proxy) Conns() int {
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.closed = true
-	if p.l != nil {
-		p.l.Close()
-		p.l = nil
-	}
+	p.stopListening()
 	p.closeConns()
 	p.mu.Unlock()
 	p.wg.Wait()
@@ -194,6 +189,19 @@ func (p *Proxy) listen() error {
 		}
 	}()
 	return nil
+}
+
+// stopListening is called with the lock held. Close alone would leave the port taken while a child
+// process that is being started has a copy of the socket.
+func (p *Proxy) stopListening() {
+	if p.l == nil {
+		return
+	}
+	if raw, err := p.l.(*net.TCPListener).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RD) })
+	}
+	_ = p.l.Close()
+	p.l = nil
 }
 
 // connect joins a client to the server, unless the proxy was cut since l accepted it.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"syscall"
 	"testing"
@@ -255,4 +256,21 @@ func TestProxyWithoutServerClosesConnections(t *testing.T) {
 	port, err := freePort()
 	require.NoError(t, err)
 	ended(t, dial(t, NewProxy(t, loopback(port)).Addr()))
+}
+
+// Between fork and exec, the child of another test has a copy of every socket.
+func TestProxyHealsWhileAChildProcessHasItsSocket(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux can shut down a socket that listens")
+	}
+	p := NewProxy(t, echoServer(t))
+	socket, err := p.l.(*net.TCPListener).File()
+	require.NoError(t, err)
+	defer socket.Close()
+	p.Cut()
+	p.Heal()
+	c := dial(t, p.Addr())
+	write(t, c, "again")
+	expect(t, c, "again")
 }
