@@ -219,6 +219,13 @@ func TestTokensRiseWhileTheNodesClocksJump(t *testing.T) {
 	var last fencelock.Token
 	for _, step := range []time.Duration{0, time.Hour, -2 * time.Hour, -300 * 24 * time.Hour, 600 * 24 * time.Hour} {
 		for i, s := range e {
+			// Release returns after a majority. A jump that expires the counter would let the
+			// other node accept a late request, which takes the lock there for a TTL.
+			testlock.Eventually(t, func() bool {
+				text, _ := s.Do("HGET", stateKey("x"), "counter").(string)
+				counter, _ := parseToken(text) // 0 if there is none
+				return counter >= last && s.Do("EXISTS", "fencelock/x") == int64(0)
+			}, "the node has got the release")
 			if i < 2 {
 				s.StepClock(step)
 			}
