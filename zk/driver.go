@@ -92,6 +92,19 @@ func (d *driver) enterIfFree(ctx context.Context, a *attempt) (predecessor strin
 			return "", err
 		}
 	}
+	predecessor, err = d.lookAndEnter(ctx, a)
+	if errors.Is(err, gozk.ErrBadVersion) {
+		// A follower that is behind may have shown us a version from before this call. It has caught up
+		// now, because it answers a write only after all earlier ones, even if the write fails.
+		return d.lookAndEnter(ctx, a)
+	}
+	return predecessor, err
+}
+
+// lookAndEnter looks at the queue, and enters it if the lock is free. It returns gozk.ErrBadVersion
+// if the container has changed since the state that the server has shown.
+func (d *driver) lookAndEnter(ctx context.Context, a *attempt) (predecessor string, err error) {
+	var entered bool
 	isNew, err := d.checkFree(ctx, a)
 	d.lastWasNew.Store(isNew)
 	if err != nil {

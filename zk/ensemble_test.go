@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -68,11 +69,52 @@ func killLeaderUnderAHeldLock(t *testing.T, e *testserver.ZooKeepers) {
 	empty(t, c, "n")
 }
 
-// The follower still says that the node exists when the leader has ended the
-// session.
-func TestFollowerCutOffFromItsLeader(t *testing.T) {
+// A follower answers reads from its own copy of the data, which may be stale.
+func TestFollower(t *testing.T) {
 	t.Parallel()
 	e := testserver.LinkedZooKeepers(t)
+	t.Run("BehindItsLeader", func(t *testing.T) { tryAFreeLockOnAStaleFollower(t, e) })
+	t.Run("CutOffFromItsLeader", func(t *testing.T) { cutOffAFollower(t, e) })
+}
+
+// TryAcquire gets a lock that was released before the call, whatever the follower last saw of it.
+func tryAFreeLockOnAStaleFollower(t *testing.T, e *testserver.ZooKeepers) {
+	member := e.Follower()
+	other, there := open(t, []string{e.Leader().Addr()}), client(t, member.Addr())
+	for _, seen := range []string{"no container", "an empty queue", "a holder"} {
+		t.Run(seen, func(t *testing.T) {
+			l, name := open(t, []string{member.Addr()}), testserver.Prefix(t)
+			for range 2 { // opens the session; after the second, l does not expect a new name
+				testlock.Cycle(t, l, "warm-up")
+				testlock.Cycle(t, other, "warm-up")
+			}
+			if seen != "no container" {
+				testlock.Cycle(t, other, name)
+			}
+			var last fencelock.Lock
+			if seen == "a holder" {
+				last = acquire(t, other, name)
+			}
+			_, err := there.Sync("/")
+			require.NoError(t, err)
+
+			e.Lag(member, 300*time.Millisecond)
+			defer e.Lag(member, 0)
+			if last == nil {
+				last = acquire(t, other, name)
+			}
+			release(t, last)
+			lock, err := l.TryAcquire(long(t), name)
+			require.NoError(t, err)
+			require.Greater(t, lock.Token(), last.Token())
+			release(t, lock)
+		})
+	}
+}
+
+// The follower still says that the node exists when the leader has ended the
+// session.
+func cutOffAFollower(t *testing.T, e *testserver.ZooKeepers) {
 	leader, member := e.Leader(), e.Follower()
 	const ttl = 2 * time.Second // less than the time in which the follower notices
 	l := open(t, []string{member.Addr()}, fencelock.TTL(ttl))

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 )
 
 // ZooKeepers is an ensemble of three members.
@@ -116,6 +117,11 @@ func (e *ZooKeepers) in(mode string) (found *ZooKeeper) {
 // does not know and answers reads.
 func (e *ZooKeepers) CutOff(follower *ZooKeeper) {
 	e.each(follower, func(p *Proxy) { p.Drop(Both) })
+}
+
+// Lag makes a follower of LinkedZooKeepers hear its leader late by d. Lag(follower, 0) ends it.
+func (e *ZooKeepers) Lag(follower *ZooKeeper, d time.Duration) {
+	e.each(follower, func(p *Proxy) { p.Delay(ToClient, d, 0) })
 }
 
 // Heal ends CutOff.
