@@ -10,6 +10,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/zk"
 )
 
 // TestEnsemble does to the members of one ensemble what happens to members.
@@ -74,6 +75,7 @@ func TestFollower(t *testing.T) {
 	t.Parallel()
 	e := testserver.LinkedZooKeepers(t)
 	t.Run("BehindItsLeader", func(t *testing.T) { tryAFreeLockOnAStaleFollower(t, e) })
+	t.Run("BehindAWriterThatHasLeft", func(t *testing.T) { shareALockOnAStaleFollower(t, e) })
 	t.Run("CutOffFromItsLeader", func(t *testing.T) { cutOffAFollower(t, e) })
 }
 
@@ -110,6 +112,30 @@ func tryAFreeLockOnAStaleFollower(t *testing.T, e *testserver.ZooKeepers) {
 			release(t, lock)
 		})
 	}
+}
+
+// A writer that has stopped waiting keeps no reader out, although the follower still shows its node.
+func shareALockOnAStaleFollower(t *testing.T, e *testserver.ZooKeepers) {
+	leader, member, name := e.Leader().Addr(), e.Follower(), testserver.Prefix(t)
+	l, c, there := open(t, []string{member.Addr()}), client(t, leader), client(t, member.Addr())
+	for range 2 { // opens the session; after the second, l does not expect a new name
+		testlock.Cycle(t, l, name, fencelock.Shared())
+	}
+	reader := acquire(t, open(t, []string{leader}), name, fencelock.Shared())
+	writer := open(t, []string{leader})
+	gaveUp := wants(t, c, writer, name)
+	_, err := there.Sync("/")
+	require.NoError(t, err)
+
+	e.Lag(member, 300*time.Millisecond)
+	defer e.Lag(member, 0)
+	require.NoError(t, writer.Close(long(t)))
+	require.ErrorIs(t, (<-gaveUp).Err, fencelock.ErrClosed)
+	eventually(t, func() bool { _, n := zk.FirstOf(queue(t, c, name)); return n == 1 }, "the writer leaves")
+	lock, err := l.TryAcquire(long(t), name, fencelock.Shared())
+	require.NoError(t, err)
+	release(t, lock)
+	release(t, reader)
 }
 
 // The follower still says that the node exists when the leader has ended the

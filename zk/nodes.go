@@ -48,7 +48,7 @@ func catchUp(ctx context.Context, s *zksession.Session, container string) error 
 // checkFree returns nil if nobody in the queue keeps the lock from an attempt, and notes the version that the container must then
 // still have. Otherwise it returns a *fencelock.HeldError that names the holder. isNew says that there is no container.
 func (d *driver) checkFree(ctx context.Context, a *attempt) (isNew bool, _ error) {
-	for {
+	for caughtUp := false; ; caughtUp = true {
 		seen, err := d.list(ctx, a)
 		if err != nil {
 			return false, err
@@ -66,6 +66,9 @@ func (d *driver) checkFree(ctx context.Context, a *attempt) (isNew bool, _ error
 		}
 		if err := catchUp(ctx, a.session, a.queue); err != nil { // the server may not know of a release yet
 			return false, err
+		}
+		if a.request.Shared && isShared(seen.first) && !caughtUp {
+			continue // only a waiting writer is in the way, and it may have left
 		}
 		holder, err := readNode(ctx, a.session, a.queue+"/"+seen.first)
 		if err == nil {
