@@ -263,7 +263,7 @@ func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 					t.Fatal(lock.Err())
 				case <-time.After(ttl):
 				}
-				testsql.ReleaseOnASlowLink(t, lock, ttl/10)
+				testsql.ReleaseOnASlowLink(t, lock, p, ttl/10)
 			}})
 		}
 	}

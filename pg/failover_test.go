@@ -144,7 +144,7 @@ func TestLocksWorkWhenRepliesAreSlow(t *testing.T) {
 				renewed(t, lock, results)
 				renewed(t, lock, results)
 				releasing.Store(true)
-				testsql.ReleaseOnASlowLink(t, lock, ttl/10)
+				testsql.ReleaseOnASlowLink(t, lock, p, ttl/10)
 				s, err := locker(t, style, connect(t, db.URL())).Status(ctx, style)
 				require.NoError(t, err)
 				require.False(t, s.Held)
