@@ -34,6 +34,11 @@ func TestListShowsTheHeldLocksWithABeginning(t *testing.T) {
 	require.Regexp(t, `^NAME .*\n-x .*\n"a\\tb\\n" .*\norder 1 .*\norder 2 .*\norders .*\n$`, do("list"))
 	require.Empty(t, do("list", "order*", "--json"))
 
+	// The first renewal stores the holder, and must not fall between the two commands.
+	testlock.Eventually(t, func() bool {
+		s, err := p.Status(t.Context(), "-x")
+		return err == nil && s.Holder != ""
+	}, "the first renewal")
 	var listed, status map[string]any
 	require.NoError(t, json.Unmarshal([]byte(do("list", "--json", "--", "-")), &listed))
 	require.NoError(t, json.Unmarshal([]byte(do("status", "--json", "--name=-x")), &status))
