@@ -288,11 +288,13 @@ func (t *tester) releaseShortLock(lock fencelock.Lock) {
 // checkStaysHeld checks that lock is still held after d.
 func (t *tester) checkStaysHeld(lock fencelock.Lock, d time.Duration) {
 	t.Helper()
-	select {
-	case <-lock.Lost():
-		t.repeatIfStalled()
-		t.Fatalf("the lock on %.60q was lost: %v", lock.Name(), lock.Err())
-	case <-time.After(d):
+	if d > 0 { // under synctest, a timer that is already due can crash the race detector
+		select {
+		case <-lock.Lost():
+			t.repeatIfStalled()
+			t.Fatalf("the lock on %.60q was lost: %v", lock.Name(), lock.Err())
+		case <-time.After(d):
+		}
 	}
 	if err := lock.Err(); err != nil {
 		t.repeatIfStalled()
