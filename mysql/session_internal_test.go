@@ -95,7 +95,10 @@ func TestTooSmallPoolIsNamedAfterAStall(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	connLimits.Lock() // stalls the call
-	context.AfterFunc(ctx, connLimits.Unlock)
+	context.AfterFunc(ctx, func() {
+		cancel() // returns when the contexts that the call has derived from ctx have ended too
+		connLimits.Unlock()
+	})
 	_, err = l.Acquire(ctx, "other")
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.ErrorContains(t, err, "SetMaxOpenConns")

@@ -176,6 +176,12 @@ func lockWorks(t *testing.T, style string, pool *pgxpool.Pool, prefix fencelock.
 // want starts an Acquire and returns when it waits on the server.
 func want(t *testing.T, l *pg.Locker, name string, opts ...fencelock.Option) <-chan testlock.Result {
 	t.Helper()
+	return wantUntil(long(t), t, l, name, opts...)
+}
+
+// wantUntil is like want, but the Acquire gives up when ctx ends.
+func wantUntil(ctx context.Context, t *testing.T, l *pg.Locker, name string, opts ...fencelock.Option) <-chan testlock.Result {
+	t.Helper()
 	waiters := func() int {
 		s, err := l.Status(long(t), name)
 		require.NoError(t, err)
@@ -183,7 +189,7 @@ func want(t *testing.T, l *pg.Locker, name string, opts ...fencelock.Option) <-c
 	}
 	before, got := waiters(), make(chan testlock.Result, 1)
 	go func() {
-		lock, err := l.Acquire(long(t), name, opts...)
+		lock, err := l.Acquire(ctx, name, opts...)
 		got <- testlock.Result{Lock: lock, Err: err}
 	}()
 	eventually(t, func() bool { return len(got) > 0 || waiters() > before }, "it waits")

@@ -153,9 +153,12 @@ func TestReadersDoNotStarveAWriter(t *testing.T) {
 
 	_, err := readers.TryAcquire(long(t), "a", fencelock.Shared())
 	require.ErrorIs(t, err, fencelock.ErrHeld)
-	impatient := want(t, readers, "a", fencelock.Shared(), fencelock.Wait(time.Second))
+	ctx, giveUp := context.WithCancel(long(t))
+	defer giveUp()
+	impatient := wantUntil(ctx, t, readers, "a", fencelock.Shared())
 	patient := want(t, readers, "a", fencelock.Shared())
-	require.Error(t, (<-impatient).Err)
+	giveUp()
+	require.ErrorIs(t, (<-impatient).Err, context.Canceled)
 	time.Sleep(5 * slice)
 	require.Empty(t, patient)
 
