@@ -39,7 +39,7 @@ var sabotages = []sabotage{
 		},
 	},
 	{
-		"a block of tokens reaches back over the last one", "redis", "tokens rise",
+		"a block of tokens reaches back over the last one", "./redis", "TestCounterNeverRunsAheadOfTheClock",
 		[]edit{{"redis/tokens.lua", "math.max(used + 1, last - count + 1)", "last - count + 1"}},
 	},
 	{
@@ -52,7 +52,7 @@ var sabotages = []sabotage{
 		[]edit{{"redis/share.lua", "if value and not shared and not ours then", "if false then"}},
 	},
 	{
-		"a shared lock can be freed by anybody", "redis", "one holder",
+		"a shared lock can be freed by anybody", "./redis", "TestConformance/SharedLocksExcludeExclusiveOnes",
 		[]edit{{"redis/share_release.lua", "if last[1] then", "if false then"}},
 	},
 	{
