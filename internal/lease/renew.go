@@ -86,10 +86,11 @@ func (l *Locker) setRenewTimerLocked() {
 		return
 	}
 	r.next = at
+	wait := max(time.Until(at), time.Nanosecond) // under synctest, a timer that is already due can crash the race detector
 	if r.timer == nil {
-		r.timer = time.AfterFunc(time.Until(at), l.renewDue)
+		r.timer = time.AfterFunc(wait, l.renewDue)
 	} else {
-		r.timer.Reset(time.Until(at))
+		r.timer.Reset(wait)
 	}
 }
 
