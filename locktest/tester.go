@@ -291,10 +291,14 @@ func (t *tester) checkStaysHeld(lock fencelock.Lock, d time.Duration) {
 	if d > 0 { // under synctest, a timer that is already due can crash the race detector
 		select {
 		case <-lock.Lost():
-			t.repeatIfStalled()
-			t.Fatalf("the lock on %.60q was lost: %v", lock.Name(), lock.Err())
 		case <-time.After(d):
 		}
+	}
+	select {
+	case <-lock.Lost():
+		t.repeatIfStalled()
+		t.Fatalf("the lock on %.60q was lost: %v", lock.Name(), lock.Err())
+	default:
 	}
 	if err := lock.Err(); err != nil {
 		t.repeatIfStalled()
