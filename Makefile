@@ -191,4 +191,4 @@ short-servers:
 
 # The servers that Debian does not have. Needs micromamba.
 conda-servers:
-	@scripts/conda kube-apiserver weed weed-4.09 minio redis-server-6 etcd-3.4.16
+	@scripts/conda kube-apiserver weed weed-4.09 minio mongod redis-server-6 etcd-3.4.16
