@@ -6,6 +6,8 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -180,6 +182,44 @@ func TestOnlyOurJobIsFenced(t *testing.T) {
 			t.Errorf("%s: the fences are %q", who, got)
 		}
 	}
+}
+
+// busyRows is a store that takes a second for each update, and fails if two overlap on a row.
+type busyRows struct {
+	store
+	busy [maxJobs]atomic.Bool
+}
+
+func (s *busyRows) Update(_ context.Context, it item) error {
+	if s.busy[it.row].Swap(true) {
+		return errors.New("two jobs have the same row")
+	}
+	defer s.busy[it.row].Store(false)
+	time.Sleep(time.Second)
+	return nil
+}
+
+// Otherwise service would measure the wait for one row.
+func TestJobsThatOverlapChangeDifferentRows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, err := contender{
+			open:  func([]string) (locker, error) { return slow(0), nil },
+			store: func([]string) (store, error) { return new(busyRows), nil },
+		}.openJob(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		end := time.Now().Add(2500 * time.Millisecond)
+		var all sync.WaitGroup
+		for range maxJobs {
+			all.Go(func() {
+				if r := (order{Patience: time.Minute}).contend(l, "n", end); r.Failure != "" || r.Locks != 2 {
+					t.Errorf("want two jobs, got %+v", r)
+				}
+			})
+		}
+		all.Wait()
+	})
 }
 
 func TestMain(m *testing.M) {

@@ -7,12 +7,21 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
+// maxJobs is how many jobs can overlap.
+const maxJobs = 16
+
+// item says which data a job changes.
+type item struct {
+	name string // of the lock, from which Redis and etcd derive a key
+	row  int    // in the other stores; no other job has this row at the same time
+}
+
 // store is the data that a job changes while it has the lock. It has a client of its own.
 type store interface {
-	// Update reads and writes the data of name, without a fence.
-	Update(ctx context.Context, name string) error
+	// Update reads and writes an item, without a fence.
+	Update(ctx context.Context, it item) error
 	// UpdateFenced does the same behind the fence, as the pages recommend.
-	UpdateFenced(ctx context.Context, name string, token fencelock.Token) error
+	UpdateFenced(ctx context.Context, it item, token fencelock.Token) error
 	Close() error
 }
 
@@ -21,6 +30,7 @@ type store interface {
 type job struct {
 	locker locker
 	store  store
+	rows   chan int // that no job has at the moment
 }
 
 func (c contender) openJob(addrs []string) (locker, error) {
@@ -32,7 +42,11 @@ func (c contender) openJob(addrs []string) (locker, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	return job{l, s}, nil
+	rows := make(chan int, maxJobs)
+	for row := range maxJobs {
+		rows <- row
+	}
+	return job{l, s, rows}, nil
 }
 
 func (j job) Lock(ctx context.Context, name string) (func(context.Context) error, error) {
@@ -40,16 +54,18 @@ func (j job) Lock(ctx context.Context, name string) (func(context.Context) error
 }
 
 func (j job) do(ctx context.Context, name string) error {
+	it := item{name, <-j.rows}
+	defer func() { j.rows <- it.row }()
 	if o, ok := j.locker.(ours); ok {
 		return fencelock.WithLock(ctx, o.l, name, func(ctx context.Context, token fencelock.Token) error {
-			return j.store.UpdateFenced(ctx, name, token)
+			return j.store.UpdateFenced(ctx, it, token)
 		})
 	}
 	unlock, err := j.locker.Lock(ctx, name)
 	if err != nil {
 		return err
 	}
-	return errors.Join(j.store.Update(ctx, name), unlock(context.WithoutCancel(ctx)))
+	return errors.Join(j.store.Update(ctx, it), unlock(context.WithoutCancel(ctx)))
 }
 
 func (j job) Close() error { return errors.Join(j.locker.Close(), j.store.Close()) }

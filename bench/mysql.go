@@ -16,7 +16,7 @@ func init() {
 	starters["mysql"] = func(m *machine) server {
 		s := testserver.StartMySQL(m, "--innodb-flush-log-at-trx-commit=1") // as users run it
 		db := s.NewDatabase(m)
-		for _, statement := range []string{createMySQLTable, createCounter, fillCounter} {
+		for _, statement := range []string{createMySQLTable, createCounter, fillCounter()} {
 			db.Exec(statement)
 		}
 		return server{hosts: []string{db.Addr()}, address: db.Via}

@@ -18,7 +18,7 @@ import (
 func init() {
 	starters["pg"] = func(m *machine) server {
 		s := testserver.StartPostgres(m, "max_connections=400", "fsync=on") // as users run it
-		for _, statement := range []string{createPGTable, createCounter, fillCounter, "GRANT ALL ON leases, counter TO PUBLIC"} {
+		for _, statement := range []string{createPGTable, createCounter, fillCounter(), "GRANT ALL ON leases, counter TO PUBLIC"} {
 			s.Exec(statement)
 		}
 		size := func() int {

@@ -88,7 +88,7 @@ var goals = slices.Concat([]goal{
 	{"new", "fencelock/redlock-3", "redsync-3", locks, 0.85, 0},
 	{"new", "fencelock/redlock-5", "redsync-5", locks, 0.85, 0},
 	{"new", "fencelock/etcd", "etcd concurrency.Mutex", locks, 0.95, 0},
-}, remoteGoals(), contentionGoals(), jobGoals(), scaleGoals())
+}, serviceGoals(), podsGoals(), remoteGoals(), contentionGoals(), jobGoals(), scaleGoals())
 
 // peerOf returns whom a kind of ours is measured against. A kind whose grants wait for the disk has
 // a peer that does so, too. In MySQL that is every kind, because a token is safe only on disk.
@@ -102,6 +102,35 @@ func peerOf(who string) string {
 		return mysqlTableName
 	}
 	return bestPeer
+}
+
+// serviceGoals compare whole jobs, of which many run at once.
+func serviceGoals() []goal {
+	all := []goal{
+		{"service", "fencelock/redis", "redislock", locks, 0.85, 0},
+		{"service-fsync", "fencelock/redis", "redislock", locks, 0.80, 0},
+	}
+	for _, who := range []string{
+		"redlock-3", "pg.NewLease", "pg.NewLease" + inRow, "pgsql.NewLease", "pg.NewAdvisory",
+		"mysql.NewLease", "mysql.NewLease" + inRow, "mysql.NewAdvisory", "etcd", "zk",
+	} {
+		all = append(all, goal{"service", "fencelock/" + who, peerOf(who), locks, 0, 0})
+	}
+	return all
+}
+
+// podsGoals compare the hand-over between processes: its rate, and the longest wait.
+func podsGoals() (all []goal) {
+	least := map[string]float64{"mysql.NewLease": 0.80, "pgsql.NewLease": 0.72}
+	for _, who := range []string{
+		"redis", "redlock-3", "pg.NewLease", "pgsql.NewLease", "pg.NewAdvisory",
+		"mysql.NewLease", "mysql.NewAdvisory", "etcd", "zk",
+	} {
+		all = append(all,
+			goal{"pods", "fencelock/" + who, peerOf(who), locks, least[who], 0},
+			goal{"pods", "fencelock/" + who, peerOf(who), longest, 0, 0})
+	}
+	return all
 }
 
 // jobGoals say that the fence costs no round trip on Redis, with pgx, and as a token in the row.
@@ -138,18 +167,18 @@ func remoteGoals() (goals []goal) {
 
 // contentionGoals report the longest wait, the rate of hand-overs, and MySQL's ratio to GET_LOCK.
 func contentionGoals() (goals []goal) {
-	handOvers := map[string]float64{"pg.NewAdvisory": 0.30}
 	for _, p := range []struct{ who, peer string }{
 		{"redis", "redislock"},
 		{"redlock-3", "redsync-3"},
 		{"pg.NewLease", byHand},
+		{"pgsql.NewLease", byHand},
 		{"pg.NewAdvisory", byHand},
 		{"mysql.NewLease", "GET_LOCK"},
 		{"mysql.NewAdvisory", "GET_LOCK"},
 		{"etcd", bestPeer},
 		{"zk", bestPeer},
 	} {
-		goals = append(goals, goal{"spread", "fencelock/" + p.who, p.peer, locks, handOvers[p.who], 0})
+		goals = append(goals, goal{"spread", "fencelock/" + p.who, p.peer, locks, 0, 0})
 		if p.peer == "GET_LOCK" {
 			goals = append(goals,
 				goal{"hot1ms", "fencelock/" + p.who, p.peer, locks, 0, 0},

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -35,20 +36,20 @@ func openRedisStore(addrs []string) (store, error) {
 	return redisStore{c, fence}, err
 }
 
-func (s redisStore) Update(ctx context.Context, name string) error {
-	n, err := s.Get(ctx, counterKey(name)).Int()
+func (s redisStore) Update(ctx context.Context, it item) error {
+	n, err := s.Get(ctx, counterKey(it.name)).Int()
 	if err != nil && !errors.Is(err, goredis.Nil) {
 		return err
 	}
-	return s.Set(ctx, counterKey(name), n+1, 0).Err()
+	return s.Set(ctx, counterKey(it.name), n+1, 0).Err()
 }
 
-func (s redisStore) UpdateFenced(ctx context.Context, name string, token fencelock.Token) error {
-	n, err := s.fence.Get(ctx, name, token, counterKey(name)).Int()
+func (s redisStore) UpdateFenced(ctx context.Context, it item, token fencelock.Token) error {
+	n, err := s.fence.Get(ctx, it.name, token, counterKey(it.name)).Int()
 	if err != nil && !errors.Is(err, goredis.Nil) {
 		return err
 	}
-	return s.fence.Set(ctx, name, token, counterKey(name), n+1)
+	return s.fence.Set(ctx, it.name, token, counterKey(it.name), n+1)
 }
 
 // etcdStore does the same with a Get and a Put.
@@ -66,21 +67,21 @@ func openEtcdStore(addrs []string) (store, error) {
 	return etcdStore{c, fence}, err
 }
 
-func (s etcdStore) Update(ctx context.Context, name string) error {
-	got, err := s.Get(ctx, counterKey(name))
+func (s etcdStore) Update(ctx context.Context, it item) error {
+	got, err := s.Get(ctx, counterKey(it.name))
 	if err != nil {
 		return err
 	}
-	_, err = s.Put(ctx, counterKey(name), incremented(got))
+	_, err = s.Put(ctx, counterKey(it.name), incremented(got))
 	return err
 }
 
-func (s etcdStore) UpdateFenced(ctx context.Context, name string, token fencelock.Token) error {
-	got, err := s.fence.Get(ctx, name, token, counterKey(name))
+func (s etcdStore) UpdateFenced(ctx context.Context, it item, token fencelock.Token) error {
+	got, err := s.fence.Get(ctx, it.name, token, counterKey(it.name))
 	if err != nil {
 		return err
 	}
-	return s.fence.Put(ctx, name, token, counterKey(name), incremented(got))
+	return s.fence.Put(ctx, it.name, token, counterKey(it.name), incremented(got))
 }
 
 func incremented(got *clientv3.GetResponse) string {
@@ -93,10 +94,19 @@ func incremented(got *clientv3.GetResponse) string {
 
 // In SQL, a job is one UPDATE in a transaction.
 const (
-	createCounter = `CREATE TABLE counter (id int PRIMARY KEY, n bigint NOT NULL, fence_token bigint NOT NULL)`
-	fillCounter   = `INSERT INTO counter VALUES (1, 0, 0)`
-	updateCounter = `UPDATE counter SET n = n + 1 WHERE id = 1`
+	createCounter      = `CREATE TABLE counter (id int PRIMARY KEY, n bigint NOT NULL, fence_token bigint NOT NULL)`
+	updatePGCounter    = `UPDATE counter SET n = n + 1 WHERE id = $1`
+	updateMySQLCounter = `UPDATE counter SET n = n + 1 WHERE id = ?`
 )
+
+// fillCounter returns the statement that inserts a row for each of the jobs that can overlap.
+func fillCounter() string {
+	rows := make([]string, maxJobs)
+	for id := range rows {
+		rows[id] = fmt.Sprintf("(%d, 0, 0)", id)
+	}
+	return "INSERT INTO counter VALUES " + strings.Join(rows, ", ")
+}
 
 // oneRow fails unless a statement has changed one row, so that no job is fast by doing nothing.
 func oneRow(rows int64, err error) error {
@@ -114,17 +124,17 @@ func openPgxStore(addrs []string) (store, error) {
 	return pgxStore{p}, err
 }
 
-func (s pgxStore) Update(ctx context.Context, _ string) error {
-	return pgx.BeginFunc(ctx, s.pool, s.update(ctx))
+func (s pgxStore) Update(ctx context.Context, it item) error {
+	return pgx.BeginFunc(ctx, s.pool, s.update(ctx, it.row))
 }
 
-func (s pgxStore) UpdateFenced(ctx context.Context, name string, token fencelock.Token) error {
-	return pg.WithFence(ctx, s.pool, name, token, s.update(ctx))
+func (s pgxStore) UpdateFenced(ctx context.Context, it item, token fencelock.Token) error {
+	return pg.WithFence(ctx, s.pool, it.name, token, s.update(ctx, it.row))
 }
 
-func (pgxStore) update(ctx context.Context) func(pgx.Tx) error {
+func (pgxStore) update(ctx context.Context, row int) func(pgx.Tx) error {
 	return func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, updateCounter)
+		tag, err := tx.Exec(ctx, updatePGCounter, row)
 		return oneRow(tag.RowsAffected(), err)
 	}
 }
@@ -134,6 +144,7 @@ func (s pgxStore) Close() error { s.pool.Close(); return nil }
 // sqlStore is PostgreSQL or MySQL through database/sql.
 type sqlStore struct {
 	*sql.DB
+	statement string // that updates a row
 	withFence func(context.Context, *sql.DB, string, fencelock.Token, func(*sql.Tx) error, ...fencelock.Option) error
 	opts      []fencelock.Option
 }
@@ -141,16 +152,18 @@ type sqlStore struct {
 func openPgsqlStore(opts ...fencelock.Option) func([]string) (store, error) {
 	return func(addrs []string) (store, error) {
 		db, err := openPgsql(addrs)
-		return sqlStore{db, pgsql.WithFence, opts}, err
+		return sqlStore{db, updatePGCounter, pgsql.WithFence, opts}, err
 	}
 }
 
 func openMySQLStore(addrs []string) (store, error) {
 	db, err := openMySQL(addrs)
-	return sqlStore{db, mysql.WithFence, nil}, err
+	return sqlStore{db, updateMySQLCounter, mysql.WithFence, nil}, err
 }
 
-func (s sqlStore) Update(ctx context.Context, _ string) error { return s.transact(ctx, s.update(ctx)) }
+func (s sqlStore) Update(ctx context.Context, it item) error {
+	return s.transact(ctx, s.update(ctx, it.row))
+}
 
 func (s sqlStore) transact(ctx context.Context, fn func(*sql.Tx) error) error {
 	tx, err := s.BeginTx(ctx, nil)
@@ -163,12 +176,12 @@ func (s sqlStore) transact(ctx context.Context, fn func(*sql.Tx) error) error {
 	return tx.Commit()
 }
 
-func (s sqlStore) UpdateFenced(ctx context.Context, name string, token fencelock.Token) error {
-	return s.withFence(ctx, s.DB, name, token, s.update(ctx), s.opts...)
+func (s sqlStore) UpdateFenced(ctx context.Context, it item, token fencelock.Token) error {
+	return s.withFence(ctx, s.DB, it.name, token, s.update(ctx, it.row), s.opts...)
 }
 
-func (sqlStore) update(ctx context.Context) func(*sql.Tx) error {
-	return func(tx *sql.Tx) error { return oneRow(rowsAffected(tx.ExecContext(ctx, updateCounter))) }
+func (s sqlStore) update(ctx context.Context, row int) func(*sql.Tx) error {
+	return func(tx *sql.Tx) error { return oneRow(rowsAffected(tx.ExecContext(ctx, s.statement, row))) }
 }
 
 func rowsAffected(result sql.Result, err error) (int64, error) {

@@ -31,6 +31,8 @@ type workload struct {
 }
 
 var workloads = withDurable([]workload{
+	{name: "service", what: "16 goroutines run whole jobs on new names, with a round trip of 1 ms", processes: 1, goroutines: maxJobs, own: true, fresh: true, job: true, remote: true},
+	{name: "pods", what: "8 processes of one goroutine hold one lock for 5 ms, with a round trip of 1 ms", processes: 8, goroutines: 1, hold: 5 * time.Millisecond, remote: true},
 	{name: "solo", what: "one goroutine, nobody else wants the lock", processes: 1, goroutines: 1, own: true},
 	{name: "par", what: "64 goroutines, a lock each", processes: 1, goroutines: 64, own: true},
 	{name: "new", what: "one goroutine, every lock on a new name", processes: 1, goroutines: 1, own: true, fresh: true},
@@ -49,7 +51,7 @@ var workloads = withDurable([]workload{
 	{name: "queue", what: "100 clients want one lock and hold it for 300 ms", processes: 4, goroutines: 25, lockers: true, hold: 300 * time.Millisecond, kinds: []string{"redis"}},
 	{name: "used100k", what: "as new64, after 100,000 other names", processes: 1, goroutines: 64, own: true, fresh: true, used: 100_000, who: manyNames, slow: true},
 	{name: "used1m", what: "as new64, after 1,000,000 other names", processes: 1, goroutines: 64, own: true, fresh: true, used: 1_000_000, who: manyNames, slow: true},
-}, "new", "par", "job", "job-remote")
+}, "service", "new", "par", "job", "job-remote")
 
 // withDurable adds a twin NAME-fsync of each of the named workloads. The other servers always wait
 // for the disk.

@@ -16,8 +16,8 @@ func init() {
 		return server{hosts: []string{s.Addr()}}
 	}
 	register(
-		contender{who: "fencelock/zk", kind: "zk", open: ourZK},
-		contender{who: "go-zookeeper Lock", kind: "zk", peer: true, open: openZKLock},
+		contender{who: "fencelock/zk", kind: "zk", open: ourZK, store: openZKStore},
+		contender{who: "go-zookeeper Lock", kind: "zk", peer: true, open: openZKLock, store: openZKStore},
 	)
 }
 
@@ -32,7 +32,7 @@ type silent struct{}
 
 func (silent) Printf(string, ...any) {}
 
-func openZKLock(addrs []string) (locker, error) {
+func dialZK(addrs []string) (*gozk.Conn, error) {
 	c, events, err := gozk.Connect(addrs, 10*time.Second, gozk.WithLogger(silent{}))
 	if err != nil {
 		return nil, err
@@ -41,7 +41,12 @@ func openZKLock(addrs []string) (locker, error) {
 		for range events { //nolint:revive // nobody wants them
 		}
 	}()
-	return zkLock{c}, nil
+	return c, nil
+}
+
+func openZKLock(addrs []string) (locker, error) {
+	c, err := dialZK(addrs)
+	return zkLock{c}, err
 }
 
 // Lock waits without ctx, which the recipe has not.
