@@ -82,8 +82,8 @@ func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) erro
 // List yields an error that matches [errors.ErrUnsupported], because a [Store] cannot list its keys,
 // and a key does not tell the name. See [fencelock.Lister].
 func (l *Locker) List(context.Context, string) iter.Seq2[fencelock.Entry, error] {
-	return lease.CannotList("this store keeps only hashes of the names; use Status for a name that you know, " +
-		"or the store's own tools, such as kubectl get leases or aws s3 ls")
+	return lease.CannotList("this store keeps only hashes of the names; ask for the status of a name that you know, " +
+		"or use the store's own tools, such as kubectl get leases or aws s3 ls")
 }
 
 // Close releases all locks and undoes pending attempts. Holders are notified that they have lost

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/fencelock/fencelock/internal/checkup"
+	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 // checker asks the questions of one Check. It uses one connection at a time.
@@ -143,7 +144,7 @@ func (c *checker) session() checkup.Answer {
 	switch {
 	case strings.EqualFold(c.variables["completion_type"], "CHAIN"):
 		return checkup.Failure("with completion_type=CHAIN, a lock or a token would not be committed, so Lockers refuse it",
-			"set completion_type=0 in the DSN").SkipTrial().EndSurvey() // the pool refuses every statement
+			"set completion_type=0 in the DSN or URL").SkipTrial().EndSurvey() // the pool refuses every statement
 	case !isOn(c.variables["autocommit"]):
 		return checkup.OK("autocommit is off, which costs two more round trips for each statement")
 	}
@@ -187,7 +188,7 @@ func (c *checker) cluster() checkup.Answer {
 	case kind == "":
 		return checkup.OK("the server is not one of several primaries")
 	case c.sessions != nil:
-		return checkup.Failure("the nodes of "+kind+" do not share session locks, so this Locker refuses it", "use mysql.NewLease").SkipTrial()
+		return checkup.Failure("the nodes of "+kind+" do not share session locks, so this Locker refuses it", sqlkit.UseLeases).SkipTrial()
 	}
 	return checkup.Unknown("on "+kind+", TxLock does not exclude transactions on other nodes; leases do",
 		"look up whether your code calls TxLock; if so, send all its transactions to one node")
@@ -225,7 +226,7 @@ func (c *checker) proxy(ctx context.Context) (checkup.Answer, error) {
 	}
 	if len(slices.Compact(threads)) > 1 {
 		return checkup.Failure("a proxy sends the statements of one connection to several sessions, which loses session locks",
-			"use mysql.NewLease, or connect to the server itself").SkipTrial(), nil
+			sqlkit.UseLeases+", or connect to the server itself").SkipTrial(), nil
 	}
 	return checkup.OK("a connection has kept its session; a proxy that seldom switches is found only when it does"), nil
 }

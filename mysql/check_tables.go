@@ -41,7 +41,7 @@ func (c *checker) format(ctx context.Context) (a checkup.Answer, err error) {
 		return checkup.Failure(message, fix).SkipTrial().EndSurvey(), nil
 	}
 	if c.database == "" {
-		return unusable("no database is selected", "name a database in the DSN")
+		return unusable("no database is selected", "name a database in the DSN or URL")
 	}
 	for _, t := range mergedRows {
 		name := c.table(t.suffix)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/sqlkit"
 	"github.com/fencelock/fencelock/internal/sqllease"
 )
 
@@ -152,7 +153,7 @@ func (c *conn) prepare(ctx context.Context) error {
 	var got sql.NullInt64
 	err = row(ctx, c.db, "SELECT GET_LOCK('"+markerOf(c.id)+"', 0)", &got)
 	if err == nil && got.Int64 != 1 || err != nil && !connectionBroken(err) {
-		return errors.Join(errors.New("GET_LOCK failed; if the server does not support it, use NewLease"), err)
+		return errors.Join(errors.New("GET_LOCK failed; if the server does not support it, "+sqlkit.UseLeases), err)
 	}
 	return err
 }
@@ -160,7 +161,7 @@ func (c *conn) prepare(ctx context.Context) error {
 // checkCluster refuses clusters in which clients may use different servers, because these do not share session locks.
 func checkCluster(variables map[string]string) error {
 	if kind := severalPrimaries(variables); kind != "" {
-		return errors.New("the server is set up for " + kind + ", whose nodes do not share session locks; use NewLease")
+		return errors.New("the server is set up for " + kind + ", whose nodes do not share session locks; " + sqlkit.UseLeases)
 	}
 	return nil
 }
@@ -312,7 +313,7 @@ func (c *conn) isSameSession() string {
 }
 
 var errOtherSession = errors.New("another session of the server has answered on the connection of the lock; " +
-	"behind a proxy that shares or replaces connections, use NewLease")
+	"behind a proxy that shares or replaces connections, " + sqlkit.UseLeases)
 
 // watchInterval is how often we check that the connection still works, because database/sql does not tell us when it
 // breaks.

@@ -152,11 +152,11 @@ const readOnlyAdvice = "the server or the transaction is read-only; connect to t
 func explain(err error) error {
 	switch number(err) {
 	case errNoDatabase:
-		return fmt.Errorf("the database does not exist; run CREATE DATABASE, or correct its name in the DSN or in the option TablePrefix: %w", err)
+		return fmt.Errorf("the database does not exist; run CREATE DATABASE, or correct its name in the DSN or URL (in Go, also in the option TablePrefix): %w", err)
 	case errNoDefault:
-		return fmt.Errorf("name a database in the DSN or in the option TablePrefix: %w", err)
+		return fmt.Errorf("name a database in the DSN or URL, or in Go with the option TablePrefix: %w", err)
 	case errNoTable, errNoColumn:
-		return fmt.Errorf("the tables of fencelock are missing or belong to another release; call mysql.Migrate or run mysql/schema.sql, and check the option TablePrefix: %w", err)
+		return fmt.Errorf("the tables of fencelock are missing or belong to another release; run fencelock migrate, call mysql.Migrate or run mysql/schema.sql; in Go, check the option TablePrefix, too: %w", err)
 	case errReadOnly, errReadOnlyTx, errReadOnlyMode:
 		return fmt.Errorf(readOnlyAdvice+": %w", err)
 	case errBinlogFormat:

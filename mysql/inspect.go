@@ -55,7 +55,7 @@ func (d *sessions) readStatus(ctx context.Context, key string) (sessionID string
 	return s.locker, status, err
 }
 
-var errNoSession = errors.New("somebody holds the lock, but Break cannot find the session; " +
+var errNoSession = errors.New("somebody holds the lock, but we cannot find the session; " +
 	"the holder may be a TxLock, a Locker of another database or another program: look for it in SHOW PROCESSLIST")
 
 // maxBreakTries is how often Break looks again for a holder that it cannot find. A session that got the lock a moment ago

@@ -20,7 +20,7 @@ import (
 func (l *Locker) List(ctx context.Context, prefix string) iter.Seq2[fencelock.Entry, error] {
 	d, isLease := l.driver.(*leases)
 	if !isLease {
-		return lease.CannotList("the session locks of MySQL cannot be listed; use Status for one name, or mysql.NewLease")
+		return lease.CannotList("the session locks of MySQL cannot be listed; ask for the status of one name, or " + sqlkit.UseLeases)
 	}
 	return l.engine.List(ctx, prefix, d.scan)
 }

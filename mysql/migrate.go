@@ -128,7 +128,7 @@ func (m migration) upgrade(ctx context.Context) error {
 		}
 	}
 	if !slices.Contains(columns, "cancelled") {
-		return fmt.Errorf("no release has made the table %s, which has the columns %v; choose another TablePrefix", m.locks, columns)
+		return fmt.Errorf("no release has made the table %s, which has the columns %v; use another database, or in Go another TablePrefix", m.locks, columns)
 	}
 	return nil
 }

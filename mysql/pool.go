@@ -99,7 +99,7 @@ func (p *pool) learnAutocommit(ctx context.Context) error {
 }
 
 var errChain = errors.New("with completion_type=CHAIN, every COMMIT leaves its connection of the pool in " +
-	"a new transaction, where a lock or a token would not be committed; add completion_type=0 to the DSN")
+	"a new transaction, where a lock or a token would not be committed; add completion_type=0 to the DSN or URL")
 
 // setAutocommit takes the variables of one connection. The others have the same.
 func (p *pool) setAutocommit(autocommit, completionType string) error {

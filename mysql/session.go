@@ -137,7 +137,7 @@ func (c *conn) waitInQueue(ctx context.Context, statement func(wait time.Duratio
 	}
 	waited := time.Since(start).Round(time.Millisecond)
 	err = fmt.Errorf("the connection ended while it waited for the lock, after %v; "+
-		"if the DSN sets readTimeout, or a proxy ends silent connections, allow more than %v: %w", waited, shortWait, err)
+		"if the DSN or URL sets readTimeout, or a proxy ends silent connections, allow more than %v: %w", waited, shortWait, err)
 	if waited <= shortWait {
 		return err
 	}

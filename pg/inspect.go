@@ -145,7 +145,7 @@ func (one lockState) status() fencelock.Status {
 	return status
 }
 
-var errNoSession = errors.New("somebody holds the lock, but Break cannot find the session; " +
+var errNoSession = errors.New("somebody holds the lock, but we cannot find the session; " +
 	"the holder may be a TxLock, another program, a Locker with another schema, or a session that this role is not allowed to see: look for it in pg_locks")
 
 // maxBreakTries is how often Break looks again for a holder that it cannot find. A session that got the lock a moment ago

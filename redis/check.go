@@ -52,7 +52,7 @@ func (d *driver) survey(ctx context.Context) (checkup.Report, error) {
 		RepeatLimit: 5 * time.Minute, // the life of a tombstone
 	}
 	if d.replicas.n == 0 {
-		needs.FailoverFix += "; redis.MinReplicas(1, 50*time.Millisecond) makes the loss of a lock less likely, but refuses all locks while no replica answers"
+		needs.FailoverFix += "; in Go, redis.MinReplicas(1, 50*time.Millisecond) makes the loss of a lock less likely, but refuses all locks while no replica answers"
 	}
 	exams, err := d.node.Examine(ctx, needs, "", "")
 	reports := make([]checkup.Report, len(exams))

@@ -39,7 +39,7 @@ const (
 	longestPause  = 100 * time.Millisecond // well below the time for which release.lua reserves the lock
 )
 
-var errNoReply = errors.New("redis: the server has not answered a request; check the network, and give the client a ReadTimeout")
+var errNoReply = errors.New("redis: the server has not answered a request; check the network, and give the client a ReadTimeout (in a URL, read_timeout)")
 
 // waiter is the state of one call of Queue.
 type waiter struct {

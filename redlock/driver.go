@@ -138,7 +138,7 @@ func (d *driver) tooFewAnswers(errs []error) error {
 		}
 	}
 	if count(errs, isUnanswered) >= d.quorum() {
-		why = append(why, fmt.Errorf("if the nodes are only slow, raise the option NodeTimeout(%v) or the TTL", d.timeout))
+		why = append(why, fmt.Errorf("if the nodes are only slow, raise the TTL, or in Go the option NodeTimeout(%v)", d.timeout))
 	}
 	return fmt.Errorf("redlock: %d of %d nodes answered, which is not enough to decide: %w", answered(errs), len(errs), errors.Join(why...))
 }

@@ -79,7 +79,7 @@ func TestAnAbsolutePrefixIsReported(t *testing.T) {
 	warnings := warningsOf(t, one(z), livesAt("/%/shop/locks/n"), fencelock.Prefix("/shop/locks/"))
 	require.Len(t, warnings, 1)
 	require.Contains(t, warnings[0], "/%/shop/locks")
-	require.Contains(t, warnings[0], `Prefix("shop/locks/")`)
+	require.Contains(t, warnings[0], `use the prefix "shop/locks/"`)
 	require.Empty(t, warningsOf(t, one(z), livesAt("/shop/locks/n"), fencelock.Prefix("shop/locks/")))
 }
 

@@ -10,7 +10,7 @@ import (
 // hold the same lock at two paths. So New only says what to write instead.
 
 // allAtOnce is part of each such advice.
-const allAtOnce = "a new Prefix moves the locks, so stop all processes that use the old one first"
+const allAtOnce = "a new prefix moves the locks, so stop all processes that use the old one first"
 
 // checkAddresses returns an error if no address can work because it is in the notation of other
 // clients, and a warning if only some cannot. A Dialer may understand any address.
@@ -43,6 +43,6 @@ func checkPrefix(prefix string) (warning error) {
 	if !strings.HasPrefix(prefix, "/") {
 		return nil
 	}
-	return fmt.Errorf("zk: Prefix(%q) puts the locks under %s, where they do not exclude those of other clients at the path %[1]s; "+
-		"write Prefix(%[3]q) instead; %s", prefix, newTree(prefix).folder, strings.TrimLeft(prefix, "/"), allAtOnce)
+	return fmt.Errorf("zk: the prefix %q puts the locks under %s, where they do not exclude those of other clients at the path %[1]s; "+
+		"use the prefix %[3]q instead; %s", prefix, newTree(prefix).folder, strings.TrimLeft(prefix, "/"), allAtOnce)
 }

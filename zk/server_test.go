@@ -168,7 +168,7 @@ func aTTLOutsideTheServersBoundsIsRefused(t *testing.T, z *testserver.ZooKeeper)
 		l := open(t, one(z), fencelock.TTL(ttl))
 		for _, f := range []func(context.Context, string, ...fencelock.Option) (fencelock.Lock, error){l.Acquire, l.TryAcquire} {
 			_, err := f(long(t), "n")
-			require.ErrorContains(t, err, fmt.Sprintf("the server offers a session timeout of %s instead of TTL(%v)", granted, ttl))
+			require.ErrorContains(t, err, fmt.Sprintf("the server offers a session timeout of %s instead of the TTL of %v", granted, ttl))
 		}
 	}
 	lock := acquire(t, open(t, one(z), fencelock.TTL(9*time.Second)), "n")

@@ -134,7 +134,7 @@ func New(servers []string, opts ...fencelock.Option) (*Locker, error) {
 		d.config.Adapted = func(granted time.Duration) {
 			once.Do(func() {
 				d.warn(fmt.Errorf("zk: the server does not accept the default TTL of %v, so this Locker uses %v; "+
-					"pass the option TTL to choose another one", set.TTL, granted))
+					"set a TTL to choose another one", set.TTL, granted))
 			})
 		}
 	}

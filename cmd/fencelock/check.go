@@ -94,9 +94,9 @@ const (
 
 // finding returns the lines for f, without secrets.
 func (o *output) finding(f fencelock.Finding) string {
-	message, fix := reword(o.hide(f.Message)), ""
+	message, fix := o.hide(f.Message), ""
 	if f.Fix != "" {
-		fix = reword(o.hide(f.Fix))
+		fix = o.hide(f.Fix)
 	}
 	if o.json {
 		return fields{"id": f.ID, "level": f.Level, "message": message, "fix": fix}.String() + "\n"

@@ -102,14 +102,14 @@ func TestAFindingFitsIn100ColumnsAndShowsNoPassword(t *testing.T) {
 	f := fencelock.Finding{
 		ID: "persistence", Level: fencelock.LevelWarning,
 		Message: "zq zq\x1b[2J\n" + strings.Repeat("größe ", 30) + strings.Repeat("x", 200),
-		Fix:     "fencelock.TTL(30*time.Second) for zq zq " + strings.Repeat("y ", 80),
+		Fix:     "use a TTL of 30s for zq zq " + strings.Repeat("y ", 80),
 	}
 	text := (&output{secrets: []string{"zq zq"}}).finding(f)
 	for line := range strings.Lines(text) {
 		require.LessOrEqual(t, utf8.RuneCountInString(line), 100+len("\n"), line)
 	}
 	require.NotRegexp(t, "zq|\x1b", text)
-	require.Contains(t, text, "fix: --ttl 30s for")
+	require.Contains(t, text, "fix: use a TTL of 30s for")
 	require.Equal(t, []int{30, 80}, []int{strings.Count(text, "größe"), strings.Count(text, "y")})
 
 	object := (&output{json: true, secrets: []string{"zq zq"}}).finding(fencelock.Finding{ID: "trial", Level: fencelock.LevelOK, Message: "a zq zq"})

@@ -80,9 +80,6 @@ func (o *output) fail(code int, err error) { o.error(fields{"event": "error", "c
 
 func (o *output) error(f fields, err error) {
 	text := o.hide(err.Error())
-	if code, _ := f["code"].(int); mayNameGo(code, err) {
-		text = reword(text)
-	}
 	if !o.json {
 		text = strings.NewReplacer(":\n\t", ": ", "\n\t", "; ").Replace(text) // pgx has a line for each host
 		o.print("fencelock: " + oneLine(strings.TrimPrefix(text, "fencelock: ")))

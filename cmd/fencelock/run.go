@@ -50,6 +50,9 @@ func runJob(ctx context.Context, c *cli.Command, out *output, argv []string) err
 			return fmt.Errorf("--%s %v cannot be negative", flag, c.Duration(flag))
 		}
 	}
+	if d := c.Duration("min-hold"); 0 < d && d < time.Microsecond { // the library suspects a Go constant without a unit
+		return fmt.Errorf("--min-hold %v is too short; the minimum is %v", d, time.Microsecond)
+	}
 	if code := c.Int("busy-code"); code < 0 || code > 255 {
 		return fmt.Errorf("--busy-code %d is not an exit code; choose a number from 0 to 255", code)
 	}

@@ -98,7 +98,7 @@ func testCommands(t *testing.T, kind, on string) {
 	case "kube", "mysql+advisory", "mysql+row":
 		code, _, stderr := fence(t, env, "list").wait()
 		require.Equal(t, exitUsage, code)
-		require.Contains(t, stderr, "use fencelock status")
+		require.Contains(t, stderr, "ask for the status")
 	default:
 		require.Contains(t, do(0, "list", "--json", name), `"name":"`+name+`"`)
 	}
@@ -116,6 +116,5 @@ func testCommands(t *testing.T, kind, on string) {
 		t.Log("\n" + findings)
 		require.Regexp(t, `^ok +trial `, findings)
 		require.NotRegexp(t, "(?m)^[^`\n]{101,}$", findings)
-		require.NotRegexp(t, goNames, findings)
 	}
 }

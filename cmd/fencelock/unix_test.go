@@ -209,13 +209,13 @@ func testShortSessions(t *testing.T, addr string) {
 	code, stdout, stderr := fence(t, env, "run", "--name", "x", "--", "echo", "ran").wait()
 	require.Zero(t, code, stderr)
 	require.Equal(t, "ran\n", stdout)
-	require.Contains(t, stderr, "pass --ttl to choose another one")
+	require.Contains(t, stderr, "set a TTL to choose another one")
 	code, _, stderr = fence(t, env, "run", "--name", "x", "--ttl", "30s", "--", "echo", "ran").wait()
 	require.Equal(t, exitUnreachable, code)
-	require.Contains(t, stderr, "use --ttl 9s")
+	require.Contains(t, stderr, "use a TTL of 9s")
 	code, findings := checked(t, env, "--ttl", "30s")
 	require.Equal(t, exitUnsafe, code)
-	findings.Require(t, "session", fencelock.LevelFailure, "use --ttl 9s")
+	findings.Require(t, "session", fencelock.LevelFailure, "use a TTL of 9s")
 }
 
 // The time that the lock is kept has nothing to do with a lock that we did not get.

@@ -159,7 +159,7 @@ func (c *checker) pooler(ctx context.Context) (checkup.Answer, error) {
 		return checkup.Answer{}, err
 	case pooling == TransactionPooler:
 		return checkup.Failure("a pooler changes the server session between transactions, but a session lock needs one that stays",
-			"use NewLease, or connect to the server directly; pool_mode = session also works, but then every client of the pooler keeps a connection to the server").SkipTrial(), nil
+			sqlkit.UseLeases+", or connect to the server directly; pool_mode = session also works, but then every client of the pooler keeps a connection to the server").SkipTrial(), nil
 	case pooling == FullPooler:
 		return checkup.Warning("the pooler has no free connection to the server, and each session lock needs one",
 			"raise default_pool_size in the pooler's configuration file, and reload it; these connections count against the server's max_connections").SkipTrial(), nil

@@ -29,7 +29,7 @@ func (c *checker) schemas(ctx context.Context) (checkup.Answer, error) {
 		return checkup.OK("no second schema has the tables"), nil
 	case c.Tenants:
 		return checkup.Unknown(found+", and the pool's PrepareConn may choose one for each caller",
-			"look up whether each name is meant to be one lock for each tenant; a lock for all needs the option Schema"), nil
+			"look up whether each name is meant to be one lock for each tenant; a lock for all needs one search_path, or in Go the option Schema"), nil
 	default:
 		return checkup.Warning(found+", so processes with different search paths can both hold one name, or pass each other's fence",
 			"make sure that all processes that share a lock have the same search_path; in Go, give every Locker and fence the option Schema, and name the schema that they use today"), nil

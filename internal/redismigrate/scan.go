@@ -144,7 +144,7 @@ func checkSlots(servers []identity) error {
 		}
 	}
 	if count != clusterSlots && slices.ContainsFunc(servers, func(s identity) bool { return s.isCluster }) {
-		return fmt.Errorf("the client reaches %d of the cluster's %d hash slots; pass a redis.ClusterClient", count, clusterSlots)
+		return fmt.Errorf("the client reaches %d of the cluster's %d hash slots; use a redis.ClusterClient, or give the command a redis+cluster:// URL", count, clusterSlots)
 	}
 	return nil
 }

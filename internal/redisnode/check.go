@@ -77,7 +77,7 @@ func (e *Exam) role() checkup.Answer {
 		return checkup.Answer{}
 	}
 	return checkup.Failure("the server is a replica, so it refuses locks, or grants those that its primary has granted",
-		"connect to the primary; behind Sentinel, use redis.NewFailoverClient").SkipTrial().EndSurvey()
+		"connect to the primary; behind Sentinel, use redis.NewFailoverClient, or give the command a redis+sentinel:// URL").SkipTrial().EndSurvey()
 }
 
 func (e *Exam) shard(unfit verdict) checkup.Answer {
@@ -85,7 +85,7 @@ func (e *Exam) shard(unfit verdict) checkup.Answer {
 	switch masters, _ := strconv.Atoi(e.cluster["cluster_size"]); {
 	case begins(e.Refusal, "MOVED "), single && masters > 1:
 		return unfit("the server is a part of a cluster, but the client is for one server, so most names cannot be locked",
-			"create the client with redis.NewClusterClient").EndSurvey()
+			useCluster).EndSurvey()
 	case e.Addr == "" && masters > 1:
 		return checkup.Unknown("the client is wrapped, so the check cannot ask each master of the cluster", "check with the cluster client itself")
 	}
@@ -212,7 +212,7 @@ func IsInterruption(err error) bool {
 }
 
 func (n *Node) timeouts(needs Needs) checkup.Answer {
-	const fix, cost = "ReadTimeout: 3 * time.Second", "; this applies to all commands of the client, so give the locks their own client if others need more time"
+	const fix, cost = "set ReadTimeout to 3s (in a URL, read_timeout=3s)", "; this applies to all commands of the client, so give the locks their own client if others need more time"
 	read, repeats, known := n.clientTimeouts()
 	switch {
 	case !known:
@@ -226,7 +226,7 @@ func (n *Node) timeouts(needs Needs) checkup.Answer {
 	case needs.RepeatLimit > 0 && repeats > needs.RepeatLimit:
 		return checkup.Warning(
 			fmt.Sprintf("the client can repeat a request for %v, but the server recognises a late copy only for %v", repeats.Round(time.Second), needs.RepeatLimit),
-			fix+", MaxRetries: 3"+cost)
+			fix+" and MaxRetries to 3 (max_retries=3)"+cost)
 	}
 	return checkup.OK(fmt.Sprintf("the client's ReadTimeout is %v", read))
 }

@@ -125,8 +125,8 @@ func (s *Session) open() error {
 	}
 	if granted := s.Timeout(); granted != s.config.Timeout {
 		if s.config.Adapted == nil {
-			return fmt.Errorf("zk: the server offers a session timeout of %v instead of TTL(%v); "+
-				"use TTL(%[1]v), or change minSessionTimeout and maxSessionTimeout of the server", granted, s.config.Timeout)
+			return fmt.Errorf("zk: the server offers a session timeout of %v instead of the TTL of %v; "+
+				"use a TTL of %[1]v, or change minSessionTimeout and maxSessionTimeout of the server", granted, s.config.Timeout)
 		}
 		s.config.Adapted(granted)
 	}
