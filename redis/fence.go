@@ -98,7 +98,7 @@ func (f *Fence) get(ctx context.Context, name string, t fencelock.Token, key str
 	if err != nil {
 		return "", err
 	}
-	res := f.node.Run(ctx, admitScript.Call([]string{own, key}, t.String()))
+	res := f.node.Run(ctx, admitScript.Call([]string{own, strings.Clone(key)}, t.String()))
 	reply, err := f.result(name, t, res)
 	if err != nil {
 		return "", err
@@ -135,6 +135,7 @@ func (f *Fence) write(ctx context.Context, s *redisnode.Script, name string, t f
 	if err != nil {
 		return nil, err
 	}
+	name = strings.Clone(name) // overlapping writes keep it as a map key
 	number, open := f.calls.begin(name)
 	defer f.calls.end(name, number)
 	mode := modeWrite
@@ -149,8 +150,11 @@ func (f *Fence) write(ctx context.Context, s *redisnode.Script, name string, t f
 		}
 		words = append(words, w)
 	}
-	callsKey := redisnode.OwnKey(f.prefix, name, ":"+f.calls.id+reserved)
-	return f.result(name, t, f.node.Run(ctx, s.Call(append([]string{key, callsKey}, keys...), words...)))
+	allKeys := []string{key, redisnode.OwnKey(f.prefix, name, ":"+f.calls.id+reserved)}
+	for _, k := range keys {
+		allKeys = append(allKeys, strings.Clone(k)) // the request outlives a cancelled call
+	}
+	return f.result(name, t, f.node.Run(ctx, s.Call(allKeys, words...)))
 }
 
 // result returns the reply of a script of the fence, or an error that says whether the token was refused.
@@ -159,9 +163,9 @@ func (f *Fence) result(name string, t fencelock.Token, res redisnode.Result) (an
 	case err == nil:
 		return replyIn(name, res)
 	case strings.HasPrefix(reply, errorStale):
-		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply)}
+		return nil, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: lastToken(reply)}
 	case strings.HasPrefix(reply, errorWritten):
-		return nil, &fencelock.StaleError{Name: name, Have: t, Want: lastToken(reply) + 1}
+		return nil, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: lastToken(reply) + 1}
 	case res.Unsent, redisnode.IsAnswer(err):
 		return nil, fmt.Errorf("fencelock: fence %q: %w", name, err)
 	case reply != "": // such as TRYAGAIN, which may answer a repetition by the client
@@ -255,11 +259,11 @@ func (c *calls) end(name string, number int64) {
 	}
 }
 
-// text turns an argument into what go-redis would send.
+// text turns an argument into what go-redis would send. The result shares no memory with v.
 func text(v any) (string, error) {
 	switch v := v.(type) {
 	case string:
-		return v, nil
+		return strings.Clone(v), nil
 	case []byte:
 		return string(v), nil
 	case bool:
