@@ -8,7 +8,8 @@
 //			return store.Save(ctx, invoice, token) // refused if somebody else has taken over
 //		}, fencelock.TTL(10*time.Second))
 //
-// The locker comes from one of the backends listed below.
+// The locker comes from one of the backends listed below. If you are new here, begin with
+// [the guide], which takes one service from nothing to production.
 //
 // # Why a token
 //
@@ -18,8 +19,8 @@
 // lock, and the first holder wakes up and writes. Every lock that can expire has this problem.
 //
 // That is why each lock comes with a [Token], a number that is greater for every later grant. The
-// storage compares it at each write and refuses a token if it has already seen a greater one. The
-// [Fence] of each backend does this inside your transaction or script.
+// storage compares it at each write and refuses a token if it has already seen a greater one. A
+// [Fence] does this inside your transaction or script.
 //
 // # Promises
 //
@@ -82,16 +83,17 @@
 // Each backend is a separate package. All but zk use the client that you already have. Import only
 // the one you need:
 //
-//   - redis: one Redis or Valkey server, Sentinel, or Cluster
-//   - redlock: a majority of independent Redis servers
-//   - pg: PostgreSQL
-//   - mysql: MySQL and MariaDB
-//   - etcd
-//   - zk: ZooKeeper
-//   - kube: Kubernetes Leases
-//   - s3: an S3 bucket
-//   - cas: any other store with compare-and-swap
-//   - mem: this process only, for tests
+//   - [github.com/fencelock/fencelock/redis]: one Redis or Valkey server, Sentinel, or Cluster
+//   - [github.com/fencelock/fencelock/redlock]: a majority of independent Redis servers
+//   - [github.com/fencelock/fencelock/pg]: PostgreSQL, with pgx
+//   - [github.com/fencelock/fencelock/pg/pgsql]: PostgreSQL, with database/sql
+//   - [github.com/fencelock/fencelock/mysql]: MySQL and MariaDB
+//   - [github.com/fencelock/fencelock/etcd]: etcd
+//   - [github.com/fencelock/fencelock/zk]: ZooKeeper
+//   - [github.com/fencelock/fencelock/kube]: Kubernetes Leases
+//   - [github.com/fencelock/fencelock/s3]: an S3 bucket
+//   - [github.com/fencelock/fencelock/cas]: any other store with compare-and-swap
+//   - [github.com/fencelock/fencelock/mem]: this process only, for tests
 //
 // The promises differ for kube, s3 and cas; see package cas.
 //
@@ -106,6 +108,7 @@
 // # See also
 //
 // [Checker] says whether a set-up is safe, and [Lister] which locks are held. The command
-// cmd/fencelock does both, and runs a program while it holds a lock. The manual is in docs/; begin
-// with production.md.
+// cmd/fencelock does both, and runs a program while it holds a lock. The manual is in docs/.
+//
+// [the guide]: https://github.com/fencelock/fencelock/blob/main/docs/guide.md
 package fencelock

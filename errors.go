@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// The conditions that callers usually need to tell apart. Test for them with [errors.Is]. All other
-// errors come from the backend's client; fencelock adds the name of the lock.
+// The conditions that callers usually need to tell apart. Test for them with [errors.Is]. Any other
+// error either wraps one of ctx or of the backend's client, or is fencelock's own, such as that for
+// an invalid option or an unsafe set-up. Some backends export more conditions.
 var (
 	// ErrHeld means that somebody else holds the lock: another process, or another goroutine of
 	// this one. A lock that [MinHold] keeps counts as held, too. The error is a *[HeldError].

@@ -10,8 +10,8 @@ import "context"
 //
 //   - Call Admit before the first read. Otherwise the previous holder could still write between
 //     your read and your first write.
-//   - Check the token again with every write, in one step with the write. That is why the fence of
-//     each backend works inside your transaction or script.
+//   - Check the token again with every write, in one step with the write. That is why a fence
+//     works inside your transaction or script.
 //   - Use one fence for each piece of data, and keep its record as long as the data.
 type Fence interface {
 	// Admit accepts t if it is not lower than any token that was accepted for name before. From

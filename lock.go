@@ -32,7 +32,7 @@ type Locker interface {
 	// your client, such as for a connection of its pool.
 	//
 	// The error matches [ErrHeld] if somebody else held the lock during the wait. If ctx ended the
-	// wait, the error also matches ctx.Err(). Other errors are [ErrClosed], [ErrRegressed], and
+	// wait, the error also matches ctx.Err(). Other errors include [ErrClosed], [ErrRegressed], and
 	// those of the backend's client, with the name of the lock added. After an error, the caller
 	// does not hold the lock, and nothing stays behind at the server. If ctx ends at the very moment
 	// of the grant, Acquire may still return the lock.

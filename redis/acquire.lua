@@ -1,6 +1,6 @@
 -- Gives a lock to an attempt if it is free. If it is not, the attempt can wait in the queue.
 --
--- KEYS: lock, state, queue, floor, cancelled (see the package comment)
+-- KEYS: lock, state, queue, floor, cancelled (see scripts.go)
 -- ARGV: attempt, TTL in ms, number of tokens, the token that they must exceed, the retention (see tokens.lua);
 --       to wait also: mode (see queue.go), and the channel
 --
@@ -44,7 +44,7 @@ if min ~= '0' then
   if min - reached > MAX_AHEAD then return string.format('ahead %.0f', now) end
 end
 
--- The package comment describes an entry of the queue.
+-- scripts.go describes an entry of the queue.
 local entry = mode and table.concat({attempt, mode, ttl, count, min, channel}, ' ')
 if value then
   local left = redis.call('PTTL', lock)

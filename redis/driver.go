@@ -249,7 +249,7 @@ func owner(attempt string, first fencelock.Token) string {
 	return attempt + ":" + first.String() + ":"
 }
 
-// value is what a lock contains, see the package comment. It is empty if the lock belongs to a client that uses SET NX.
+// value is what a lock contains, see scripts.go. It is empty if the lock belongs to a client that uses SET NX.
 type value struct {
 	owner       string // an attempt, or one of the constants below
 	first, last fencelock.Token

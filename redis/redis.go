@@ -37,54 +37,17 @@
 // Waiting processes queue on the server. A release grants the lock to the next one in the same step, and tells it so in
 // a message. Each Locker receives its messages through one subscription. It makes the subscription when somebody waits,
 // and ends it when nobody has held or awaited a lock for a third of the TTL. Where subscriptions are impossible, the
-// processes poll; see queue.go.
+// processes poll.
 //
 // # Stored data
 //
 // A lock is a string with a TTL, as other clients create it with SET NX PX. They respect our locks,
-// and we respect theirs. With the default prefix, the lock "n" uses these keys:
+// and we respect theirs. With the default prefix, the lock "n" is the key "fencelock/n".
 //
-//	fencelock/n                                the lock
-//	fencelock/{fencelock/n}:state:fencelock    its state, until 10 minutes after the last grant or
-//	                                           release (see Retention)
-//	fencelock/{fencelock/n}:queue:fencelock    a list of the waiting attempts, the oldest first
-//	fencelock/{fencelock/n}:shares:fencelock   a sorted set of those who share the lock, by expiry
-//	fencelock/{fencelock/n}:ATTEMPT:fencelock  a tombstone, which refuses late requests of an attempt
-//	                                           that has ended: for 5 minutes, or the TTL of a shared
-//	                                           lock and 10 s
-//	fencelock/{NUMBER}:floor:fencelock         the floor of the hash slot, which never expires: how far
-//	                                           the clock has come. Each grant raises it, and exceeds
-//	                                           its old value. NUMBER is in the lock's slot.
-//
-// All keys of a lock are in the same hash slot. They begin with the prefix, unless that has an opening
-// brace but no hash tag. A name is refused if its key has the form of one of the other five.
-//
-// The value of the lock is OWNER:FIRST:LAST[:HOLDER][+].
-//
-//	OWNER        the id of an attempt, 32 random hexadecimal digits; "shared" if several share the
-//	             lock; or "kept" if it has been released, but is kept for the option MinHold
-//	FIRST, LAST  the first and the last token of the grant
-//	HOLDER       the text of the option Holder, if the server knows it; it may contain colons
-//	+            somebody may be waiting, so the release has to look at the queue
-//
-// The state is a hash with these fields:
-//
-//	counter   the last token that was issued
-//	holder    the first token of the lease, until it is released
-//	lost      the same for the last lease that was never released
-//	released  the first 12 digits of the last 32 attempts that have released the lock, each with a
-//	          space after it, the newest first
-//	reader    the last attempt that was given the whole lock in order to share it
-//	silent    ATTEMPT MICROSECONDS: a waiter that keeps readers out, and since when it has not asked
-//
-// An entry of the queue is ATTEMPT MODE TTL COUNT MIN CHANNEL. It has all that a release needs to
-// grant the lock to the waiter.
-//
-//	MODE     listen, share or reserve: how the attempt learns of its turn; see waitMode in queue.go
-//	TTL      of the lock that it wants, in milliseconds
-//	COUNT    how many tokens it wants
-//	MIN      the token that they must exceed, or 0
-//	CHANNEL  where its Locker listens; it comes last, because a prefix may contain spaces
+// A few more keys in the same hash slot end in ":fencelock", and a name is refused if its key has
+// the form of one of them. The state of a name stays for its [Retention]. A tombstone stays for 5
+// minutes, or for the TTL of a shared lock and 10 s. One small key for each hash slot never
+// expires. The keys begin with the prefix, unless that has an opening brace but no hash tag.
 //
 // # What it needs
 //

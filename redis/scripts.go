@@ -10,6 +10,49 @@ import (
 	"github.com/fencelock/fencelock/internal/redisnode"
 )
 
+// The storage format, which the scripts share.
+//
+// With the default prefix, the lock "n" uses these keys, all in one hash slot:
+//
+//	fencelock/n                                the lock
+//	fencelock/{fencelock/n}:state:fencelock    its state, until 10 minutes after the last grant or
+//	                                           release (see Retention)
+//	fencelock/{fencelock/n}:queue:fencelock    a list of the waiting attempts, the oldest first
+//	fencelock/{fencelock/n}:shares:fencelock   a sorted set of those who share the lock, by expiry
+//	fencelock/{fencelock/n}:ATTEMPT:fencelock  a tombstone, which refuses late requests of an attempt
+//	                                           that has ended: for 5 minutes, or the TTL of a shared
+//	                                           lock and 10 s
+//	fencelock/{NUMBER}:floor:fencelock         the floor of the hash slot, which never expires: how far
+//	                                           the clock has come. Each grant raises it, and exceeds
+//	                                           its old value. NUMBER is in the lock's slot.
+//
+// The value of the lock is OWNER:FIRST:LAST[:HOLDER][+].
+//
+//	OWNER        the id of an attempt, 32 random hexadecimal digits; "shared" if several share the
+//	             lock; or "kept" if it has been released, but is kept for the option MinHold
+//	FIRST, LAST  the first and the last token of the grant
+//	HOLDER       the text of the option Holder, if the server knows it; it may contain colons
+//	+            somebody may be waiting, so the release has to look at the queue
+//
+// The state is a hash with these fields:
+//
+//	counter   the last token that was issued
+//	holder    the first token of the lease, until it is released
+//	lost      the same for the last lease that was never released
+//	released  the first 12 digits of the last 32 attempts that have released the lock, each with a
+//	          space after it, the newest first
+//	reader    the last attempt that was given the whole lock in order to share it
+//	silent    ATTEMPT MICROSECONDS: a waiter that keeps readers out, and since when it has not asked
+//
+// An entry of the queue is ATTEMPT MODE TTL COUNT MIN CHANNEL. It has all that a release needs to
+// grant the lock to the waiter.
+//
+//	MODE     listen, share or reserve: how the attempt learns of its turn; see waitMode in queue.go
+//	TTL      of the lock that it wants, in milliseconds
+//	COUNT    how many tokens it wants
+//	MIN      the token that they must exceed, or 0
+//	CHANNEL  where its Locker listens; it comes last, because a prefix may contain spaces
+
 var (
 	//go:embed tokens.lua
 	tokensLua string
@@ -56,11 +99,11 @@ func withConstants(script string) string {
 	return strings.NewReplacer(
 		"MAX_AHEAD", strconv.FormatInt(lease.MaxAhead, 10),
 		"DEFAULT_RETENTION", millis(defaultRetention),
-		"QUEUE_ENTRY", `'^(%x+) (%l+) (%d+) (%d+) (%d+) (.*)$'`, // see the package comment
+		"QUEUE_ENTRY", `'^(%x+) (%l+) (%d+) (%d+) (%d+) (.*)$'`, // see the storage format above
 	).Replace(script)
 }
 
-// The endings of the keys for our own data. The package comment describes their contents.
+// The endings of the keys for our own data. The storage format above describes their contents.
 const (
 	reserved = ":fencelock" // ends all of them
 

@@ -1,6 +1,6 @@
 -- Gives an attempt a share of a lock, unless somebody has the lock alone, or wants it alone and has waited for longer.
 --
--- KEYS: lock, state, queue, shares, cancelled, floor (see the package comment)
+-- KEYS: lock, state, queue, shares, cancelled, floor (see scripts.go)
 -- ARGV: the share (ATTEMPT and the holder's text), TTL in ms, the lowest token that is good enough, the retention (see tokens.lua)
 --
 -- Replies: granted TOKEN TOKEN, held MS VALUE, cancelled, ahead NOW or full; they mean the same as those of acquire.lua
