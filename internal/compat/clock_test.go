@@ -43,7 +43,7 @@ func TestSideBySideWhileTheRedisClockSteps(t *testing.T) {
 				{step: year}, {step: 2 * retention}, {step: -year}, {step: year / 2, old: readsFloor}, {},
 			},
 		}
-		t.Run(r.Format, func(t *testing.T) {
+		t.Run(r.Commit, func(t *testing.T) {
 			binary := program.Build(t, r)
 			for name, story := range stories {
 				t.Run(name, func(t *testing.T) {

@@ -8,7 +8,7 @@
 //
 // All talk to package peer, a small program that compiles against every release.
 //
-// After a release with a new format, add it to harness.Releases and write its fixtures. That needs
+// Add each release to harness.Releases. If it has a new format, also write its fixtures. That needs
 // pg_dump and mariadb-dump:
 //
 //	go test ./internal/compat -run TestWriteFixtures/format5 -write

@@ -24,7 +24,7 @@ func TestSideBySide(t *testing.T) {
 		if !r.SideBySide {
 			continue
 		}
-		t.Run(r.Format, func(t *testing.T) {
+		t.Run(r.Commit, func(t *testing.T) {
 			binary := program.Build(t, r)
 			for _, b := range backends {
 				t.Run(b.name, func(t *testing.T) {

@@ -28,7 +28,7 @@ func TestStoredDataOpens(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			emptyStore := b.serve(t)
-			for _, r := range harness.Releases {
+			for _, r := range harness.FirstOfEachFormat() {
 				t.Run(r.Format, func(t *testing.T) { openFixture(t, r, b, emptyStore(t)) })
 			}
 		})
@@ -70,7 +70,7 @@ func checkName(t *testing.T, p harness.Process, last issued) {
 
 func TestWriteFixtures(t *testing.T) {
 	harness.SkipUnlessWriting(t)
-	for _, r := range harness.Releases {
+	for _, r := range harness.FirstOfEachFormat() {
 		t.Run(r.Format, func(t *testing.T) {
 			binary := program.Build(t, r)
 			for _, b := range backends {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -34,6 +35,12 @@ var Releases = []Release{
 	{Format: "format2", Commit: "6220475", SideBySide: true},
 	{Format: "format3", Commit: "df790f7", SideBySide: true, Records: true},
 	{Format: "format4", Commit: "5358b2a", SideBySide: true, Records: true},
+	{Format: "format4", Commit: "f2a562e", SideBySide: true, Records: true},
+}
+
+// FirstOfEachFormat returns the releases that have fixtures.
+func FirstOfEachFormat() []Release {
+	return slices.CompactFunc(slices.Clone(Releases), func(a, b Release) bool { return a.Format == b.Format })
 }
 
 // Program is a peer for the backends of one module.

@@ -36,19 +36,21 @@ type RecordStore struct {
 // InFuture makes a reply say that the server's clock shows Future.
 func InFuture(reply http.Header) { reply.Set("Date", Future.Format(http.TimeFormat)) }
 
-// Run runs the subtests FORMAT/Write, FORMAT/Open and FORMAT/SideBySide.
+// Run runs the subtests FORMAT/Write, FORMAT/Open and COMMIT/SideBySide.
 func (s Records) Run(t *testing.T) {
-	for _, r := range Releases {
+	for _, r := range FirstOfEachFormat() {
 		if !r.Records {
 			continue
 		}
 		t.Run(r.Format, func(t *testing.T) {
 			t.Run("Write", func(t *testing.T) { s.write(t, r) })
 			t.Run("Open", func(t *testing.T) { s.open(t, r) })
-			if r.SideBySide {
-				t.Run("SideBySide", func(t *testing.T) { s.sideBySide(t, r) })
-			}
 		})
+	}
+	for _, r := range Releases {
+		if r.Records && r.SideBySide {
+			t.Run(r.Commit+"/SideBySide", func(t *testing.T) { s.sideBySide(t, r) })
+		}
 	}
 }
 
