@@ -2,6 +2,7 @@ package fencelock
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock/internal/option"
@@ -129,6 +130,7 @@ func Passes(n int) Option {
 // are two locks, or one lock with two token counters. Two services never share a lock if neither of
 // their prefixes begins with the other one.
 func Prefix(p string) Option {
+	p = strings.Clone(p)
 	return func(s *option.Set) { s.Prefix = p; s.Give(option.Prefix) }
 }
 
@@ -140,6 +142,7 @@ func Prefix(p string) Option {
 // The text can have up to 200 bytes and no control characters. Some backends store it only when a
 // lock has been held for 100 ms, so that short locks need no further request.
 func Holder(text string) Option {
+	text = strings.Clone(text)
 	return func(s *option.Set) { s.Holder = text; s.Give(option.Holder) }
 }
 

@@ -27,7 +27,7 @@ var (
 // different results.
 func SafeName(s string) string {
 	if len(s) <= maxSafeName && dnsName.MatchString(s) && !hashSuffix.MatchString(s) {
-		return s
+		return strings.Clone(s)
 	}
 	stem := strings.Trim(notInStem.ReplaceAllString(s[:min(len(s), maxStem)], "-"), "-")
 	sum := sha256.Sum256([]byte(s))

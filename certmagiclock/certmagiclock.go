@@ -18,6 +18,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 
 	"github.com/caddyserver/certmagic"
@@ -82,7 +83,7 @@ func (s *storage) TryLock(ctx context.Context, name string) (bool, error) {
 func (s *storage) remember(name string, lock fencelock.Lock) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held[name] = append(s.held[name], lock)
+	s.held[strings.Clone(name)] = append(s.held[name], lock)
 }
 
 // Unlock implements certmagic.Locker. A lock that was lost needs no release, so this is no error.
@@ -93,7 +94,8 @@ func (s *storage) Unlock(ctx context.Context, name string) error {
 		s.mu.Unlock()
 		return fmt.Errorf("certmagiclock: this process has not locked %q", name)
 	}
-	if s.held[name] = locks[1:]; len(locks) == 1 {
+	// An assignment also replaces the key that the map has stored.
+	if s.held[strings.Clone(name)] = locks[1:]; len(locks) == 1 {
 		delete(s.held, name)
 	}
 	s.mu.Unlock()

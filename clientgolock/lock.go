@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -58,7 +59,8 @@ func New(locker fencelock.Locker, name string, config Config) (*Lock, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fencelock: clientgolock.New: %w", err)
 	}
-	return &Lock{locker: locker, name: name, config: config}, nil
+	config.Identity = strings.Clone(config.Identity)
+	return &Lock{locker: locker, name: strings.Clone(name), config: config}, nil
 }
 
 // Token returns the fencing token of the present term. Every later term has a greater one, in

@@ -28,6 +28,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -61,7 +62,7 @@ type Election struct {
 // [fencelock.Shared]. Run refuses a semaphore with several slots as l, because each slot would have a
 // leader.
 func New(l fencelock.Locker, name string, opts ...fencelock.Option) *Election {
-	return &Election{locker: l, name: name, opts: slices.Clone(opts)}
+	return &Election{locker: l, name: strings.Clone(name), opts: slices.Clone(opts)}
 }
 
 // Run waits until this process is the leader and then calls lead, as [fencelock.WithLock] does. The

@@ -150,9 +150,9 @@ func (f *Fence) attempt(ctx context.Context, name string, t fencelock.Token, wri
 		}
 		switch {
 		case t < have[0]:
-			return nil, &fencelock.StaleError{Name: name, Have: t, Want: have[0]}
+			return nil, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: have[0]}
 		case !incomplete && write && f.strict && t <= have[1]:
-			return nil, &fencelock.StaleError{Name: name, Have: t, Want: have[1] + 1}
+			return nil, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: have[1] + 1}
 		case t == have[0] && generation < latest:
 			// Another request has failed in the meantime, or another process uses the same token. This request was refused, but its
 			// caller still waits, so it may try again.

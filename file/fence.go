@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/fencelock/fencelock"
 )
@@ -61,7 +62,7 @@ func (f Fence) Replace(ctx context.Context, path string, t fencelock.Token, writ
 		if f.beforeRename != nil {
 			f.beforeRename()
 		}
-		if err := os.Rename(d.Name(), path); err != nil {
+		if err := os.Rename(d.Name(), d.path); err != nil {
 			return d.explain(err)
 		}
 		if err := syncDir(parent(path)); err != nil {
@@ -76,7 +77,7 @@ func (f Fence) Replace(ctx context.Context, path string, t fencelock.Token, writ
 // removed and the greater one that replaces it. But whoever removes that marker has removed our
 // draft before.
 func withDraft(ctx context.Context, path string, t fencelock.Token, finish func(*draft) error) error {
-	d, err := newDraft(ctx, path, t)
+	d, err := newDraft(ctx, strings.Clone(path), t) // errors keep the path
 	if err == nil {
 		defer d.discard()
 		if err = d.supersede(); err == nil {

@@ -143,7 +143,7 @@ func check(name string, annotations map[string]string, t fencelock.Token) (fence
 	case err != nil || seen < 1:
 		return 0, fmt.Errorf("the annotation %s is %.40q, which is not a token", tokenAnnotation, text)
 	case seen > t:
-		return 0, &fencelock.StaleError{Name: name, Have: t, Want: seen}
+		return 0, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: seen}
 	default:
 		return seen, nil
 	}

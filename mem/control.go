@@ -2,6 +2,7 @@ package mem
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -39,7 +40,7 @@ func (s *Server) Steal(name string, ttl time.Duration) fencelock.Token {
 	s.mu.Lock()
 	defer s.unlock()
 	now := s.nowLocked()
-	rec := s.recordLocked(name, now)
+	rec := s.recordLocked(strings.Clone(name), now)
 	token, _, _ := nextTokens(rec.highest, now, 0, 1) // fails only for a high MinToken
 	rec.first, rec.last, rec.highest = token, token, token
 	rec.holders, rec.shared = []holder{{thief, thief, now.Add(ttl)}}, false

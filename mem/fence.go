@@ -3,6 +3,7 @@ package mem
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 
 	"github.com/fencelock/fencelock"
@@ -50,6 +51,7 @@ func (f *Fence) admit(ctx context.Context, name string, t fencelock.Token, once 
 	if t < 1 {
 		return fmt.Errorf("mem: fence %q: the token is %d, but tokens are positive; pass the value of Lock.Token", name, t)
 	}
+	name = strings.Clone(name) // the map and the error keep it
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	highest := f.highest[name]

@@ -2,6 +2,7 @@ package mem
 
 import (
 	"context"
+	"strings"
 	"sync"
 
 	"github.com/fencelock/fencelock"
@@ -26,6 +27,6 @@ func (tokens *Tokens) Next(ctx context.Context, name string) (fencelock.Token, e
 	}
 	tokens.mu.Lock()
 	defer tokens.mu.Unlock()
-	tokens.last[name]++
+	tokens.last[strings.Clone(name)]++
 	return tokens.last[name], nil
 }

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -106,9 +107,9 @@ func (f *Fence) admit(ctx context.Context, name string, v values) error {
 	case err != nil:
 		return err
 	case v.token < claimed:
-		return &fencelock.StaleError{Name: name, Have: v.token, Want: claimed}
+		return &fencelock.StaleError{Name: strings.Clone(name), Have: v.token, Want: claimed}
 	case v.strict && v.token <= written: // a later Admit needs a greater token, if there is one
-		return &fencelock.StaleError{Name: name, Have: v.token, Want: max(written, written+1)}
+		return &fencelock.StaleError{Name: strings.Clone(name), Have: v.token, Want: max(written, written+1)}
 	}
 	res, err := f.tx.exec(ctx, f.tables.text(admitSQL, v))
 	if err == nil && res.rows == 0 {

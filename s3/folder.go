@@ -50,7 +50,7 @@ func newFolder(client *awss3.Client, bucket, dir string) (*folder, error) {
 		}
 		dir = path + "/"
 	}
-	return &folder{client: client, bucket: bucket, dir: dir, checking: make(chan struct{}, 1)}, nil
+	return &folder{client: client, bucket: strings.Clone(bucket), dir: dir, checking: make(chan struct{}, 1)}, nil
 }
 
 func (f *folder) key(path string) *string { return aws.String(f.dir + path) }

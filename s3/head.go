@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
@@ -60,7 +61,7 @@ func (f *Fence) update(ctx context.Context, name string, t fencelock.Token, chan
 		case err != nil:
 			return head{}, err
 		case h.Token > t:
-			return head{}, &fencelock.StaleError{Name: name, Have: t, Want: h.Token}
+			return head{}, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: h.Token}
 		case h.Token == t && change == nil:
 			return h, nil
 		case sent != "" && h.Nonce == sent: // the SDK has repeated our write, and met the first one

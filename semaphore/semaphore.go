@@ -35,6 +35,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -71,6 +72,7 @@ func (s *Semaphore) Acquire(ctx context.Context, name string, opts ...fencelock.
 	if err := s.check(name, opts); err != nil {
 		return nil, err
 	}
+	name = strings.Clone(name) // errors keep it
 	w := &waiter{Semaphore: s, name: name, order: rand.Perm(s.n), opts: opts}
 	w.once = append(slices.Clip(opts), func(o *option.Set) {
 		w.limited, w.limit, w.fixedTTL = o.Given(option.Wait), o.Wait, o.Fixed(option.TTL)
@@ -103,7 +105,7 @@ func (s *Semaphore) TryAcquire(ctx context.Context, name string, opts ...fencelo
 	if err := s.check(name, opts); err != nil {
 		return nil, err
 	}
-	return s.tryEach(ctx, name, rand.Perm(s.n), s.locker.TryAcquire, opts)
+	return s.tryEach(ctx, strings.Clone(name), rand.Perm(s.n), s.locker.TryAcquire, opts)
 }
 
 // check refuses what can never work.

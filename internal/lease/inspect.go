@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/fencelock/fencelock"
 )
@@ -21,6 +22,7 @@ type Inspector interface {
 
 // Status implements fencelock.Inspector.
 func (l *Locker) Status(ctx context.Context, name string) (s fencelock.Status, err error) {
+	name = strings.Clone(name) // a request can outlive a cancelled call
 	err = l.inspect("status", name, func(d Inspector) error {
 		s, err = d.Status(ctx, l.Key(name))
 		s.Holder = printable(s.Holder)
@@ -31,6 +33,7 @@ func (l *Locker) Status(ctx context.Context, name string) (s fencelock.Status, e
 
 // Break implements fencelock.Breaker.
 func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) error {
+	name = strings.Clone(name) // a request can outlive a cancelled call
 	return l.inspect("break", name, func(d Inspector) error {
 		if t <= 0 {
 			return fmt.Errorf("%d is not a valid token: tokens are positive", t)

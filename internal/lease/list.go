@@ -18,6 +18,7 @@ type Scan func(ctx context.Context, keyPrefix string) iter.Seq2[fencelock.Entry,
 
 // List implements fencelock.Lister with the scan of a backend.
 func (l *Locker) List(ctx context.Context, prefix string, scan Scan) iter.Seq2[fencelock.Entry, error] {
+	prefix = strings.Clone(prefix) // the iterator runs after List has returned
 	return func(yield func(fencelock.Entry, error) bool) {
 		fail := func(err error) { yield(fencelock.Entry{}, fmt.Errorf("fencelock: list: %w", unmark(err))) }
 		if len(prefix) > option.MaxName {

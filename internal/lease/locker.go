@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -94,6 +95,7 @@ func (l *Locker) TryAcquire(ctx context.Context, name string, opts ...fencelock.
 }
 
 func (l *Locker) acquire(ctx context.Context, name string, opts []fencelock.Option, try bool) (fencelock.Lock, error) {
+	name = strings.Clone(name) // the entry, the lock, events and errors outlive the call
 	w := &waiter{ctx: ctx, settings: &l.defaults, start: time.Now(), try: try}
 	err := CheckName(name)
 	if err == nil && len(opts) > 0 {

@@ -67,11 +67,13 @@ var OptionKeys = []option.Key{schemaKey, prefixKey}
 
 // Schema is the option pg.Schema.
 func Schema(name string) fencelock.Option {
+	name = strings.Clone(name)
 	return func(s *option.Set) { s.Put(schemaKey, name) }
 }
 
 // TablePrefix is the option pg.TablePrefix.
 func TablePrefix(p string) fencelock.Option {
+	p = strings.Clone(p)
 	return func(s *option.Set) { s.Put(prefixKey, p) }
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -49,7 +50,7 @@ func TxLock(ctx context.Context, function string, tx Querier, tables *Tables, se
 	}
 	token, err := txLock(ctx, tx, tables, set.Prefix+name, !set.Given(option.Wait))
 	if errors.Is(err, fencelock.ErrHeld) {
-		return 0, &fencelock.HeldError{Name: name}
+		return 0, &fencelock.HeldError{Name: strings.Clone(name)}
 	}
 	if err != nil {
 		return 0, fmt.Errorf("fencelock: lock %q in a transaction: %w", name, Explain(err))

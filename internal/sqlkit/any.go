@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -44,5 +45,5 @@ func Any(
 		}
 		left = left[i+1:] // those before it were taken
 	}
-	return nil, fmt.Errorf("fencelock: none of %d names is free: %w", len(names), &fencelock.HeldError{Name: names[0]})
+	return nil, fmt.Errorf("fencelock: none of %d names is free: %w", len(names), &fencelock.HeldError{Name: strings.Clone(names[0])})
 }

@@ -3,6 +3,7 @@ package sqlkit
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -39,7 +40,7 @@ var ErrNoRow = errors.New("fencelock: no such row")
 // Classify says why a fenced UPDATE with the token t changed no row, although there is a row with the token have.
 func Classify(name string, t, have fencelock.Token) error {
 	if have > t {
-		return &fencelock.StaleError{Name: name, Have: t, Want: have}
+		return &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: have}
 	}
 	return fmt.Errorf("fencelock: %q: the row has token %d, so token %d may write, but the UPDATE changed no row; "+
 		"another part of its WHERE excludes the row, or the row has changed in the meantime", name, have, t)
