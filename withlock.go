@@ -135,10 +135,11 @@ func afterLost(lock Lock, f func()) (stop func() bool) {
 	if l, ok := lock.(option.LossNotifier); ok {
 		return l.AfterLost(f)
 	}
+	lost := lock.Lost() // the goroutine may start only after WithLock has returned
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		select {
-		case <-lock.Lost():
+		case <-lost:
 			f()
 		case <-ctx.Done():
 		}

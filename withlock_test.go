@@ -185,3 +185,30 @@ func TestWithLockSucceedsIfOnlyTheReleaseIsUnanswered(t *testing.T) {
 	require.ErrorIs(t, err, failed)
 	require.NotErrorIs(t, err, context.DeadlineExceeded, "the function did not time out")
 }
+
+// strictLock counts the calls of Lost without a mutex, as a simple mock does.
+type strictLock struct {
+	foreign
+	lostCalls int
+}
+
+func (s *strictLock) Acquire(context.Context, string, ...fencelock.Option) (fencelock.Lock, error) {
+	return s, nil
+}
+
+func (s *strictLock) Lost() <-chan struct{} {
+	s.lostCalls++
+	return nil
+}
+
+func TestWithLockCallsLostOnceBeforeTheFunction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lock := &strictLock{}
+		require.NoError(t, fencelock.WithLock(t.Context(), lock, "a", func(context.Context, fencelock.Token) error {
+			require.Equal(t, 1, lock.lostCalls)
+			return nil
+		}))
+		synctest.Wait()
+		require.Equal(t, 1, lock.lostCalls)
+	})
+}
