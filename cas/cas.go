@@ -47,10 +47,15 @@ func newDriver(s Store, set option.Set) lease.Driver {
 
 const localExpiryKey option.Key = "cas.LocalExpiry"
 
-// LocalExpiry makes a Locker ignore [Snapshot.Written]. It then takes a lock from a crashed holder
-// only after it has itself seen the record unchanged for a TTL, so the one TryAcquire of a new
-// process never does. Use it if Written and Now may differ by more than a second for the same
-// moment, for example behind a proxy that sets its own Date header. Tokens still come from Now.
+// LocalExpiry keeps the store's clock from ending a lock that is held. The Locker then takes a lock
+// from a crashed holder only after it has itself seen the record unchanged for a TTL, so the one
+// TryAcquire of a new process never does. Use it if [Snapshot.Written] and Now may differ by more
+// than a second for the same moment, for example behind a proxy that sets its own Date header.
+// Tokens still come from Now.
+//
+// The store's clock still ends the [fencelock.MinHold] of a lock that has been released. Otherwise
+// a job that starts a new process for each run would run only once. A wrong clock can therefore
+// shorten a MinHold, or prolong it for a new process.
 //
 // It is an option for [New], kube.New and s3.New. Give it to every Locker of the store.
 func LocalExpiry() fencelock.Option {

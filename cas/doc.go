@@ -14,6 +14,9 @@
 //   - Tokens are microseconds of the store's clock. They can fall only if a record is lost while
 //     its last token is ahead of that clock: because the clock went back, after MinToken, or
 //     above about 3,900 grants a second on one name.
+//   - A [fencelock.MinHold] can last up to four seconds too long, because the store's clock is
+//     coarse. Keep it at least 7 s below the period of a job, or runs are skipped. That gap also
+//     allows for the first use of the name, and for requests that take up to 100 ms each.
 //   - One small record stays for each name, and Release rewrites it instead of deleting it.
 //   - There is no queue and no fairness. Waiters poll, by default with Backoff(100ms, 2s).
 //   - An attempt ends if it takes longer than the TTL, but at least 10 s. If the client of the store

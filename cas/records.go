@@ -70,7 +70,8 @@ func (rs *records) read(ctx context.Context, key string) (reading, error) {
 	}
 	age := max(0, asked.Sub(rs.firstSeen(key, s.Version)))
 	var storeAge time.Duration // up to clockMargin too high
-	if !rs.localExpiry && !s.Written.IsZero() {
+	// A kept lock has been released, so a wrong clock cannot make two holders of it.
+	if (!rs.localExpiry || rec.Kept) && !s.Written.IsZero() {
 		storeAge = max(0, s.Now.Sub(s.Written))
 	}
 	if rec.Owner != "" {

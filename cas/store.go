@@ -14,11 +14,16 @@ import (
 type Store interface {
 	// Get returns the record, and must see every Put that has succeeded: no cache, and no replica
 	// that lags. If there is no record, it returns a Snapshot without a Version, and no error.
+	//
+	// Get must not return a write that can still be rolled back, as MongoDB's default read concern
+	// does. A Locker that reads its own write takes it as confirmed, so a rollback would leave two
+	// holders.
 	Get(ctx context.Context, key string) (Snapshot, error)
 
 	// Put writes data if the record has the given version, atomically, and returns the new version.
 	// An empty version means that the record must not exist. If the condition fails, even because
-	// the record is gone, the error matches [ErrConflict].
+	// the record is gone, the error matches [ErrConflict]. Put must report success only for a write
+	// that can no longer be rolled back.
 	Put(ctx context.Context, key string, data []byte, version string) (string, error)
 }
 
@@ -36,8 +41,11 @@ type Snapshot struct {
 	Now time.Time
 
 	// Written is when this version was written, by the same clock, and may be rounded in the same
-	// way. It must not lie before the call of its Put. If it is zero, a process has to watch a
-	// crashed holder for a whole TTL before it takes over.
+	// way. It must not lie before the call of its Put.
+	//
+	// If it is zero, a Locker counts the TTL of a crashed holder, and the rest of a MinHold, from its
+	// own first read of the record. Such a store cannot serve a job with Wait(0) that starts a new
+	// process for each run: after one crash or one MinHold, every later run finds the lock held.
 	Written time.Time
 }
 
