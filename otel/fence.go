@@ -3,6 +3,7 @@ package otel
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"go.opentelemetry.io/otel/trace"
 
@@ -35,6 +36,9 @@ func (o *Observer) Checked(ctx context.Context, name string, err error) {
 	case errors.Is(err, fencelock.ErrStale):
 		result = "refused"
 		trace.SpanFromContext(ctx).RecordError(err)
+	}
+	if o.names {
+		name = strings.Clone(name) // the time series keeps it
 	}
 	o.checks.Add(ctx, 1, o.with(name, resultKey.String(result)))
 }

@@ -43,7 +43,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -84,6 +83,7 @@ func TracerProvider(p trace.TracerProvider) Option { return func(c *config) { c.
 
 // Attributes adds attributes to all metrics and spans, for example the name of the backend.
 func Attributes(attrs ...attribute.KeyValue) Option {
+	attrs = cloneEach(attrs, cloneAttribute)
 	return func(c *config) { c.common = append(c.common, attrs...) }
 }
 
@@ -96,31 +96,12 @@ type Observer struct {
 	config
 	instruments
 	tracer trace.Tracer
-
-	mu    sync.Mutex
-	holds map[key][]hold // several if they share a lock
-}
-
-// key identifies a lock of a Locker. Those who share a lock have the same token, so the key also has the span in the ctx of
-// Acquire. All events of a lock have that ctx.
-type key struct {
-	name   string
-	token  fencelock.Token
-	parent trace.SpanID
-}
-
-func keyOf(ctx context.Context, e fencelock.Event) key {
-	return key{e.Name, e.Token, trace.SpanContextFromContext(ctx).SpanID()}
-}
-
-type hold struct {
-	since time.Time
-	span  trace.Span
+	holds  holds
 }
 
 // New returns an Observer. It fails only if the provider refuses an instrument.
 func New(opts ...Option) (*Observer, error) {
-	o := &Observer{holds: make(map[key][]hold)}
+	o := &Observer{holds: holds{byKey: make(map[key][]hold)}}
 	for _, opt := range opts {
 		opt(&o.config)
 	}
@@ -160,6 +141,7 @@ func reasonOf(r fencelock.Reason) attribute.KeyValue {
 // Observe is for fencelock.Observe.
 func (o *Observer) Observe(ctx context.Context, e fencelock.Event) {
 	now := time.Now()
+	e.Name = strings.Clone(e.Name) // spans, time series and holds keep it
 	if e.Dropped > 0 {
 		o.dropped.Add(ctx, int64(e.Dropped), o.with("")) // they may belong to any lock
 	}
@@ -195,10 +177,7 @@ func (o *Observer) acquired(ctx context.Context, e fencelock.Event, now time.Tim
 	}
 	o.held.Add(ctx, 1, o.with(e.Name))
 	_, span = o.span(ctx, "hold", e, now)
-	k := keyOf(ctx, e)
-	o.mu.Lock()
-	o.holds[k] = append(o.holds[k], hold{now, span})
-	o.mu.Unlock()
+	o.holds.add(keyOf(e), hold{now, span, parentOf(ctx)})
 }
 
 func resultOf(e fencelock.Event) string {
@@ -221,30 +200,17 @@ func (o *Observer) renewed(ctx context.Context, e fencelock.Event) {
 		return
 	}
 	o.renewals.Add(ctx, 1, o.with(e.Name, resultKey.String("error")))
-	o.mu.Lock()
-	holds := o.holds[keyOf(ctx, e)]
-	o.mu.Unlock()
-	if len(holds) > 0 {
-		holds[0].span.RecordError(e.Err)
+	if h, ok := o.holds.find(keyOf(e), parentOf(ctx)); ok {
+		h.span.RecordError(e.Err)
 	}
 }
 
-// ended ends the span of a lock, and counts a loss. Each lock has one such event. If several locks have the same key, it
-// does not matter which of them we end.
+// ended ends the span of a lock, and counts a loss. Each lock has one such event.
 func (o *Observer) ended(ctx context.Context, e fencelock.Event, now time.Time) {
-	k := keyOf(ctx, e)
-	o.mu.Lock()
-	holds := o.holds[k]
-	if len(holds) > 1 {
-		o.holds[k] = holds[1:]
-	} else {
-		delete(o.holds, k)
-	}
-	o.mu.Unlock()
-	if len(holds) == 0 { // the event of its acquisition was dropped
+	h, ok := o.holds.remove(keyOf(e), parentOf(ctx))
+	if !ok { // the event of its acquisition was dropped
 		return
 	}
-	h := holds[0]
 	o.held.Add(ctx, -1, o.with(e.Name))
 	o.hold.Record(ctx, now.Sub(h.since).Seconds(), o.with(e.Name))
 	var lost *fencelock.LostError
