@@ -64,9 +64,17 @@
 // A wrong client clock does not change when a lock expires. The client sends the TTL as a duration,
 // and the server measures it.
 //
-// A Locker that is not used costs nothing. When it neither holds a lock nor waits for one, it gives
-// up its subscription, lease, session and connections for locks within one TTL. The next Acquire
-// opens them again. So nothing leaks if you forget Close.
+// An idle Locker frees its resources within one TTL. When it neither holds a lock nor waits for
+// one, it keeps its subscription, lease, session and connections for a third of its TTL, and then
+// closes them. The next Acquire opens them again. So create one Locker and share it: a new,
+// unclosed Locker for each request can use up the server's connections.
+//
+// # Never pass a pooled ctx
+//
+// Observers, and the hooks and tracers of your client, may read the values of a ctx after the call
+// has returned. So never pass a ctx that a framework reuses for its next request, such as the c of
+// a Gin or Fiber handler, with or without an observer. A late read can get another request's values
+// or crash the process. See docs/mistakes.md#a-pooled-ctx for what to pass instead.
 //
 // # Before the process exits
 //

@@ -69,6 +69,9 @@ func MinToken(t Token) Option {
 // so d must be just below the period; or let a leader run the job, see package elect. To run the job
 // again before d is over, use Break; see [Breaker].
 //
+// With kube, s3 and cas, keep d at least 7 s below the period, or runs can be skipped. Package cas
+// says why.
+//
 // The lock stays taken even if the process exits after the release. There is one exception: locks
 // that belong to a session with the server, as those of ZooKeeper and most of the SQL locks do, are
 // free when the process exits. There, Close of the Locker waits until d is over, or until its ctx

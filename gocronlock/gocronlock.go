@@ -17,7 +17,8 @@
 //     their turns are spread over the whole period. There, MinHold must be just below the period: leave
 //     only the time by which a request for the lock can be late. A replica whose turn falls into that
 //     gap takes the job over, so two runs are at least MinHold apart, not a whole period. For a random
-//     interval, or a steady rhythm, use [Elector].
+//     interval, or a steady rhythm, use [Elector]. With kube, s3 and cas, the gap must be wider;
+//     see [fencelock.MinHold].
 //   - gocron skips a run after any error, for example if the server cannot be reached. To see these
 //     errors, use gocron.AfterLockError. An error that matches [fencelock.ErrHeld] only means that
 //     another replica has the job.

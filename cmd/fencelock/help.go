@@ -74,7 +74,7 @@ const aboutRun = `Many machines start the same job, and one of them runs it:
 whose clock is a little late would find the lock free, and run the job again. Choose a time
 that is longer than the clock skew between your machines, and well below the time
 between two runs. But if each machine counts an interval from its own start, as a loop with
-sleep does, choose a time just below the interval.
+sleep does, choose a time just below the interval. With kube://, stay at least 7s below it.
 
 A crontab needs its own FENCELOCK_ON, because cron does not see what your shell exports.
 --quiet and --busy-code 0 prevent the mail from each machine that does not run the job:
