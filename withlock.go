@@ -3,6 +3,7 @@ package fencelock
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock/internal/option"
@@ -61,6 +62,7 @@ func withLock(ctx context.Context, l Locker, name string,
 	if err = checkNesting(ctx, l, name, opts); err != nil {
 		return err
 	}
+	name = strings.Clone(name) // the ctx of fn keeps it, and can outlive the call
 	lock, err := l.Acquire(ctx, name, opts...)
 	if err != nil {
 		return err
