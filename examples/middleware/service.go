@@ -23,20 +23,28 @@ func openService(file string) (service, error) {
 	if err != nil {
 		return service{}, err
 	}
-	_, err = db.Exec(`CREATE TABLE documents (id TEXT PRIMARY KEY, body TEXT NOT NULL, fence_token BIGINT NOT NULL)`)
+	// The row of a missing document has only a token, and its body is NULL.
+	_, err = db.Exec(`CREATE TABLE documents (id TEXT PRIMARY KEY, body TEXT, fence_token BIGINT NOT NULL)`)
 	return service{db}, err
 }
 
 func (s service) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /documents/{id}", s.get)
+	mux.Handle("GET /documents/{id}", fenced.Optional(http.HandlerFunc(s.get)))
 	mux.Handle("PUT /documents/{id}", fenced.Require(http.HandlerFunc(s.put)))
 	return mux
 }
 
 func (s service) get(w http.ResponseWriter, r *http.Request) {
+	ctx, id := r.Context(), r.PathValue("id")
+	if token, ok := fenced.From(ctx); ok {
+		if err := s.admit(ctx, id, token); err != nil {
+			fenced.Fail(w, err)
+			return
+		}
+	}
 	var body string
-	err := s.db.QueryRowContext(r.Context(), `SELECT body FROM documents WHERE id = ?`, r.PathValue("id")).Scan(&body)
+	err := s.db.QueryRowContext(ctx, `SELECT body FROM documents WHERE id = ? AND body IS NOT NULL`, id).Scan(&body)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		http.NotFound(w, r)
@@ -61,6 +69,18 @@ func (s service) put(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
+// admit stores the token, even if the document is missing. Otherwise an earlier holder could change
+// or create the document between this holder's read and its write.
+func (s service) admit(ctx context.Context, id string, token fencelock.Token) error {
+	result, err := s.db.ExecContext(ctx, `
+		INSERT INTO documents (id, fence_token) VALUES (?1, ?2)
+		ON CONFLICT (id) DO UPDATE SET fence_token = ?2 WHERE fence_token <= ?2`, id, int64(token))
+	if err != nil {
+		return err
+	}
+	return staleIfNoRow(result, id, token)
+}
+
 // write compares the token and writes, in one statement.
 func (s service) write(ctx context.Context, id, body string, token fencelock.Token) error {
 	result, err := s.db.ExecContext(ctx, `
@@ -69,6 +89,10 @@ func (s service) write(ctx context.Context, id, body string, token fencelock.Tok
 	if err != nil {
 		return err
 	}
+	return staleIfNoRow(result, id, token)
+}
+
+func staleIfNoRow(result sql.Result, id string, token fencelock.Token) error {
 	if n, err := result.RowsAffected(); err != nil || n == 1 {
 		return err
 	}

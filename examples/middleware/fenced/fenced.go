@@ -16,6 +16,12 @@
 //	UPDATE … SET …, fence_token = $token WHERE id = $id AND fence_token <= $token
 //
 // It is not enough to compare the token before the handler writes, because the process could be paused between the two.
+//
+// If a write depends on a read, the client sends its token with the read, too. The service stores
+// that token and commits before it reads, even if the account is missing. Otherwise the previous
+// holder could still write between the two requests, and its update would be lost.
+//
+//	mux.Handle("GET /accounts/{id}", fenced.Optional(get))
 package fenced
 
 import (
@@ -61,6 +67,7 @@ func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	r = r.Clone(r.Context())
 	r.Header.Set(Header, token.String())
+	r.Header.Add("Cache-Control", "no-cache") // a cache cannot admit the token
 	resp, err := base.RoundTrip(r)
 	if err == nil && resp.StatusCode == http.StatusPreconditionFailed {
 		_ = resp.Body.Close()
@@ -73,6 +80,7 @@ func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 // others with 428 (Precondition Required).
 func Require(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", "no-store")
 		n, err := strconv.ParseInt(r.Header.Get(Header), 10, 64)
 		if err != nil || n < 1 {
 			http.Error(w, "the header "+Header+" is missing or not valid; send the token of your lock", http.StatusPreconditionRequired)
@@ -82,11 +90,25 @@ func Require(next http.Handler) http.Handler {
 	})
 }
 
+// Optional is like Require, but also passes requests on that lack the header. Use it for reads that
+// are open to clients without a lock. A cache may reuse an answer only for such clients.
+func Optional(next http.Handler) http.Handler {
+	withToken := Require(next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Add("Vary", Header)
+		if len(r.Header.Values(Header)) == 0 {
+			next.ServeHTTP(w, r)
+			return
+		}
+		withToken.ServeHTTP(w, r)
+	})
+}
+
 // Fail answers with what an error of the store means: 412 (Precondition Failed) for
 // a stale token, else 500.
 func Fail(w http.ResponseWriter, err error) {
 	if errors.Is(err, fencelock.ErrStale) {
-		http.Error(w, "the token is stale, because a later holder of the lock has already written", http.StatusPreconditionFailed)
+		http.Error(w, "the token is stale, because a later holder of the lock has already read or written", http.StatusPreconditionFailed)
 		return
 	}
 	http.Error(w, "the server could not process the request", http.StatusInternalServerError)
