@@ -232,6 +232,7 @@ func ExampleLocker_TryAny() {
 
 // A fence of your own in the row that is written: one statement, and what it means
 // if that has changed nothing.
+// This suits only a write that depends on no earlier read.
 func ExampleStaleOrMissing() {
 	ctx := context.Background()
 	var token fencelock.Token = 1764547200000000 // of the lock

@@ -154,6 +154,10 @@ var ErrNoRow = sqlkit.ErrNoRow
 //
 // The server also reports 0 rows if an UPDATE finds its row but changes no value, unless the DSN sets
 // clientFoundRows=true.
+//
+// The UPDATE above is safe only if it depends on no earlier read. Otherwise, commit the token before
+// you read, and require an equal token in the write; see docs/sql.md#a-token-in-the-row. If a
+// failover has lost that admission, the error is neither a StaleError nor ErrNoRow.
 func StaleOrMissing(ctx context.Context, tx *sql.Tx, name string, t fencelock.Token, query string, args ...any) error {
 	if tx == nil {
 		return fmt.Errorf("fencelock: mysql.StaleOrMissing: %w", errNilTx)

@@ -100,6 +100,7 @@ func ExampleNewFence() {
 }
 
 // The row itself is the fence: one UPDATE checks and writes.
+// This suits only a write that depends on no earlier read.
 func ExampleStaleOrMissing() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, "postgres://localhost/app")

@@ -68,6 +68,10 @@ var ErrNoRow = sqlkit.ErrNoRow
 // above t, ErrNoRow if there is no such row, else one that says that another part
 // of the WHERE excludes the row, or the row has changed since. The column should be
 // bigint NOT NULL DEFAULT 0.
+//
+// The UPDATE above is safe only if it depends on no earlier read. Otherwise, commit the token before
+// you read, and require an equal token in the write; see docs/sql.md#a-token-in-the-row. If a
+// failover has lost that admission, the error is neither a StaleError nor ErrNoRow.
 func StaleOrMissing(ctx context.Context, tx pgx.Tx, name string, t fencelock.Token, query string, args ...any) error {
 	if isNil(tx) {
 		return fmt.Errorf("fencelock: pg.StaleOrMissing: %w", errNilTx)

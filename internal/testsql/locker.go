@@ -181,6 +181,7 @@ func staleOrMissing(t *testing.T, d Database) {
 	require.Equal(t, fencelock.StaleError{Name: "item", Have: 9, Want: 10}, *stale)
 	require.ErrorContains(t, why(1, 10), "another part")
 	require.NotErrorIs(t, why(1, 10), fencelock.ErrStale)
+	require.ErrorContains(t, why(1, 11), "admission")
 	require.ErrorContains(t, why(2, 9), "NOT NULL")
 	require.ErrorIs(t, why(3, 9), d.ErrNoRow)
 	require.ErrorContains(t, tx.StaleOrMissing(ctx, "item", 9, "SELECT nonsense + "+d.Placeholder, 1), "nonsense")
