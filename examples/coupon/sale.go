@@ -55,7 +55,7 @@ func (s *sale) issue(ctx context.Context, token fencelock.Token, number int, req
 	}
 	defer func() { _ = tx.Rollback() }()
 	if s.fenced {
-		err = s.admitted(token)(tx.ExecContext(ctx, writeIssuedFenced+admits, s.name, int64(token), number))
+		err = s.admitted(token)(tx.ExecContext(ctx, writeIssuedFenced+stillAdmitted, s.name, int64(token), number))
 	} else {
 		_, err = tx.ExecContext(ctx, writeIssued, s.name, number)
 	}

@@ -32,6 +32,7 @@ func TestFenceRefusesAnOvertakenHolder(t *testing.T) {
 
 	require.ErrorIs(t, s.issue(ctx, 5, 2, "late"), fencelock.ErrStale)
 	require.ErrorIs(t, s.claim(ctx, 5), fencelock.ErrStale)
+	require.ErrorIs(t, s.issue(ctx, 7, 2, "its claim is lost"), fencelock.ErrStale)
 
 	issued, err := s.issued(ctx)
 	require.NoError(t, err)

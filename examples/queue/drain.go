@@ -32,7 +32,7 @@ const (
 		RETURNING done_by IS NOT NULL`
 	// $1 id, $2 token, $3 worker
 	finishJob       = `UPDATE jobs SET done_by = $3, fence_token = greatest(fence_token, $2) WHERE id = $1`
-	finishJobFenced = `UPDATE jobs SET done_by = $3, fence_token = $2 WHERE id = $1 AND fence_token <= $2`
+	finishJobFenced = `UPDATE jobs SET done_by = $3 WHERE id = $1 AND fence_token = $2`
 	// $1 id, $2 token, $3 worker: what the job is there for
 	doJob = `INSERT INTO effects (job, token, worker) VALUES ($1, $2, $3)`
 	// $1 id
