@@ -158,7 +158,7 @@ func TestPagesShowCommandsThatWork(t *testing.T) {
 		case "yaml": // the tests of kube and clientgolock/operatortest apply it
 		case "console": // see TestTheCommandsOfThePages in cmd/fencelock, and guide_test.go in examples/prices
 		case "mermaid": // a diagram
-		case "sql": // setUp in examples/prices/guide_test.go applies it
+		case "sql": // the tests of examples/prices and examples/sql apply it
 		case "text":
 			outputs = append(outputs, b.code)
 		case "sh":

@@ -14,11 +14,6 @@ import (
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-type invoice struct {
-	ID    string
-	Total int64
-}
-
 var errUndo = errors.New("undo it")
 
 func TestTheRecipesWriteInTheFencedTransaction(t *testing.T) {

@@ -5,9 +5,25 @@ import (
 	"database/sql"
 	"errors"
 
+	_ "github.com/go-sql-driver/mysql" // registers the driver
+
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/mysql"
 )
+
+const exampleDSN = "billing:secret@tcp(localhost:3306)/shop?autocommit=1&rejectReadOnly=true&timeout=5s"
+
+func openMySQL(dsn string) (*sql.DB, *mysql.Locker, error) {
+	db, err := sql.Open("mysql", dsn)
+	if err != nil {
+		return nil, nil, err
+	}
+	locker, err := mysql.NewLease(db)
+	if err != nil {
+		return nil, nil, errors.Join(err, db.Close())
+	}
+	return db, locker, nil
+}
 
 func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id string) error {
 	return fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) error {
@@ -16,23 +32,6 @@ func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id s
 			return err
 		})
 	})
-}
-
-func setTitle(ctx context.Context, tx *sql.Tx, id, title string, token fencelock.Token) error {
-	r, err := tx.ExecContext(ctx, `UPDATE invoices SET title = ?, fence_token = ? WHERE id = ? AND fence_token <= ?`,
-		title, int64(token), id, int64(token))
-	if err != nil {
-		return err
-	}
-	if n, failure := r.RowsAffected(); failure != nil || n > 0 {
-		return failure
-	}
-	const query = `SELECT fence_token FROM invoices WHERE id = ? FOR UPDATE`
-	var have int64
-	if tx.QueryRowContext(ctx, query, id).Scan(&have) == nil && have == int64(token) {
-		return nil // the row already had this title and this token
-	}
-	return mysql.StaleOrMissing(ctx, tx, id, token, query, id)
 }
 
 func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id string, amount int64) (err error) {

@@ -12,10 +12,10 @@ import (
 
 const page = "../../docs/sql.md"
 
-// blocks returns the code blocks of the page in one language.
-func blocks(t *testing.T, language string) []string {
+// blocks returns the code blocks of a page in one language.
+func blocks(t *testing.T, path, language string) []string {
 	t.Helper()
-	text, err := os.ReadFile(page)
+	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	var found []string
 	for _, m := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```$").FindAllStringSubmatch(string(text), -1) {
@@ -32,14 +32,15 @@ func read(t *testing.T, path string) string {
 }
 
 func TestThePageShowsCodeThatCompiles(t *testing.T) {
-	code := read(t, "postgres.go") + read(t, "mysql.go") + read(t, "libraries.go")
-	shown := blocks(t, "go")
+	code := read(t, "postgres.go") + read(t, "mysql.go") + read(t, "libraries.go") +
+		read(t, "bun.go") + read(t, "testdata/withent/withent.go")
+	shown := blocks(t, page, "go")
 	for _, block := range shown {
 		if strings.HasPrefix(block, "func ") { // TestPagesQuoteCodeThatCompiles checks the excerpts
 			require.Contains(t, code, block, "copy the function of examples/sql to docs/sql.md")
 		}
 	}
-	for _, name := range []string{"payInvoice", "findTotal", "newSQLLocker", "withGORM", "withSqlx"} {
+	for _, name := range []string{"payInvoice", "findTotal", "newSQLLocker", "withGORM", "withSqlx", "withEnt", "saveWithBun"} {
 		require.Contains(t, strings.Join(shown, "\n"), "func "+name+"(")
 	}
 }

@@ -49,17 +49,6 @@ func deleteInvoice(ctx context.Context, pool *pgxpool.Pool, id string, token fen
 	})
 }
 
-func renameInvoice(ctx context.Context, pool *pgxpool.Pool, id, title string, token fencelock.Token) error {
-	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		r, err := tx.Exec(ctx, `UPDATE invoices SET title = $1, fence_token = $2 WHERE id = $3 AND fence_token <= $2`,
-			title, int64(token), id)
-		if err == nil && r.RowsAffected() == 0 {
-			err = pg.StaleOrMissing(ctx, tx, id, token, `SELECT fence_token FROM invoices WHERE id = $1`, id)
-		}
-		return err
-	})
-}
-
 func addToInvoice(ctx context.Context, pool *pgxpool.Pool, id string, amount int64) error {
 	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 		version, err := pg.TxLock(ctx, tx, id)

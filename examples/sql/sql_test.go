@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,12 +45,6 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 
 	require.NoError(t, pg.WithFence(ctx, pool, "b", later(), func(pgx.Tx) error { return nil }))
 	require.ErrorIs(t, payInvoice(ctx, pool, locker, "b"), fencelock.ErrStale)
-
-	require.NoError(t, renameInvoice(ctx, pool, "a", "first", 10))
-	require.NoError(t, renameInvoice(ctx, pool, "a", "second", 11))
-	require.ErrorIs(t, renameInvoice(ctx, pool, "a", "late", 10), fencelock.ErrStale)
-	require.ErrorIs(t, renameInvoice(ctx, pool, "none", "", 11), pg.ErrNoRow)
-	require.Equal(t, []string{"second|11"}, db.Strings("SELECT title, fence_token FROM invoices WHERE id = 'a'"))
 
 	tx, err := pool.Begin(ctx)
 	require.NoError(t, err)
@@ -155,43 +150,36 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 	require.Equal(t, []string{"fencelock/a"}, server.Strings("SELECT name FROM fencelock_fences"))
 }
 
-// Without clientFoundRows, MySQL counts no row for an UPDATE that finds its row and changes no value.
-func TestATokenInTheRowOnMySQL(t *testing.T) {
-	t.Parallel()
-	for _, foundRows := range []bool{false, true} {
-		t.Run(fmt.Sprint("clientFoundRows=", foundRows), func(t *testing.T) {
-			ctx, server := t.Context(), testserver.SharedMySQL(t).NewDatabase(t)
-			config, err := driver.ParseDSN(server.DSN())
-			require.NoError(t, err)
-			config.ClientFoundRows = foundRows
-			db, err := sql.Open("mysql", config.FormatDSN())
-			require.NoError(t, err)
-			defer db.Close()
-			server.Exec(invoices)
-			server.Exec("INSERT INTO invoices (id) VALUES ('a')")
-			rename := func(id, title string, token fencelock.Token, meanwhile ...string) error {
-				tx, failure := db.BeginTx(ctx, nil)
-				require.NoError(t, failure)
-				require.NoError(t, tx.QueryRowContext(ctx, "SELECT count(*) FROM invoices").Scan(new(int))) // takes the snapshot
-				for _, statement := range meanwhile {
-					server.Exec(statement)
-				}
-				failure = setTitle(ctx, tx, id, title, token)
-				require.NoError(t, end(tx, failure))
-				return failure
-			}
+func parseDSN(t *testing.T, dsn string) *driver.Config {
+	config, err := driver.ParseDSN(dsn)
+	require.NoError(t, err)
+	return config
+}
 
-			require.NoError(t, rename("a", "first", 10))
-			require.NoError(t, rename("a", "first", 10), "no value changes")
-			require.NoError(t, rename("a", "first", 11), "only the token changes")
-			require.Equal(t, &fencelock.StaleError{Name: "a", Have: 10, Want: 11}, rename("a", "first", 10))
-			require.NoError(t, rename("a", "second", 11))
-			require.ErrorIs(t, rename("a", "late", 11, "UPDATE invoices SET fence_token = 12"), fencelock.ErrStale,
-				"the snapshot still has token 11")
-			require.ErrorIs(t, rename("none", "", 12), mysql.ErrNoRow)
-			require.Equal(t, []string{"second|12"}, server.Strings("SELECT title, fence_token FROM invoices"))
-		})
+func TestTheGrantsAndTheDSNOfTheMySQLPageSuffice(t *testing.T) {
+	t.Parallel()
+	ctx, server := t.Context(), testserver.SharedMySQL(t).NewDatabase(t)
+	owner, err := sql.Open("mysql", server.DSN())
+	require.NoError(t, err)
+	defer owner.Close()
+	require.NoError(t, mysql.Migrate(ctx, owner))
+	server.Exec(invoices)
+	server.Exec("INSERT INTO invoices (id, total) VALUES ('a', 5)")
+
+	// The server is shared, so the user gets the unique name of the database.
+	ours := parseDSN(t, server.DSN())
+	rename := strings.NewReplacer("localhost:3306", ours.Addr, "shop", ours.DBName, "billing", ours.DBName)
+	for statement := range strings.Lines(blocks(t, "../../docs/mysql.md", "sql")[0]) {
+		server.Exec(rename.Replace(statement))
 	}
+	defer server.Exec("DROP USER " + ours.DBName)
+
+	db, locker, err := openMySQL(rename.Replace(exampleDSN))
+	require.NoError(t, err)
+	defer db.Close()
+	defer locker.Close(ctx)
+	require.NoError(t, payInvoiceMySQL(ctx, db, locker, "a"))
+	require.Equal(t, []string{"5"}, server.Strings("SELECT paid FROM invoices"))
 }
 
 // later is a token above those of the next hour.

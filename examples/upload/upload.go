@@ -19,6 +19,7 @@ const (
 
 // workerB is the code to copy. Upload admits the token, hands out a new key, and then makes that
 // object the report, unless it has admitted a greater token in the meantime.
+// If your report depends on the previous one, call Admit before you read that.
 func workerB(ctx context.Context, locker fencelock.Locker, b bucket, tell func(event)) error {
 	return fencelock.WithLock(ctx, locker, report, func(ctx context.Context, token fencelock.Token) error {
 		tell(event{"B", "locked", token})

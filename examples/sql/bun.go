@@ -1,0 +1,34 @@
+package sql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/uptrace/bun"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/pg/pgsql"
+)
+
+type invoice struct {
+	ID    string `bun:",pk"`
+	Total int64
+}
+
+func loadWithBun(ctx context.Context, db *bun.DB, v *invoice, token fencelock.Token) error {
+	return pgsql.WithFence(ctx, db.DB, v.ID, token, func(tx *sql.Tx) error {
+		err := db.NewSelect().Conn(tx).Model(v).WherePK().Scan(ctx)
+		if errors.Is(err, sql.ErrNoRows) {
+			return nil // commit the admission
+		}
+		return err
+	})
+}
+
+func saveWithBun(ctx context.Context, db *bun.DB, v *invoice, token fencelock.Token) error {
+	return pgsql.WithFence(ctx, db.DB, v.ID, token, func(tx *sql.Tx) error {
+		_, err := db.NewInsert().Conn(tx).Model(v).On("CONFLICT (id) DO UPDATE").Exec(ctx)
+		return err
+	})
+}
