@@ -85,9 +85,13 @@ type replica struct {
 }
 
 func startReplica(t *testing.T, db shop, redis *testserver.Redis) replica {
+	return startProgram(t, storytest.Build(t, ""), db, redis)
+}
+
+func startProgram(t *testing.T, path string, db shop, redis *testserver.Redis) replica {
 	addr := freeAddr(t)
 	return replica{t: t, metricsAddr: addr, Process: testserver.Start(t, testserver.Command{
-		Path: storytest.Build(t, ""), Dir: t.TempDir(),
+		Path: path, Dir: t.TempDir(),
 		Env: []string{"DATABASE_URL=" + db.copierURL, "REDIS_ADDR=" + redis.Addr(), "METRICS_ADDR=" + addr},
 	})}
 }
@@ -130,21 +134,45 @@ func TestAPausedReplicaSavesNothing(t *testing.T) {
 		t.Skip("waits for the TTL")
 	}
 	t.Parallel()
+	paused := pauseAndOvertake(t, storytest.Build(t, ""), `not saved: .* is no longer held`)
+	paused.counts("fencelock_losses_total")
+	paused.logs(saved) // it goes on working
+}
+
+func TestTheFenceRefusesAPausedReplicaThatIgnoresItsCtx(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for the TTL")
+	}
+	t.Parallel()
+	const line, before = "ctx = context.WithoutCancel(ctx)", `log.Println("` + asking
+	require.Contains(t, read(t, "../../docs/guide.md"), line)
+	program := filepath.Join(t.TempDir(), "prices")
+	source := strings.Replace(read(t, "main.go"), before, line+"\n"+before, 1)
+	require.NoError(t, os.WriteFile(program+".go", []byte(source), 0o600))
+	out, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, program+".go").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+
+	paused := pauseAndOvertake(t, program, `(?s)not saved: .* is stale`)
+	paused.counts(`fencelock_fence_checks_total{fencelock_result="refused"`)
+}
+
+// pauseAndOvertake pauses a replica until another one has saved. The paused replica must then log
+// the pattern, and leave the price as it is.
+func pauseAndOvertake(t *testing.T, program, pattern string) replica {
 	db, redis := setUp(t), testserver.StartRedis(t)
-	paused := startReplica(t, db, redis)
+	paused := startProgram(t, program, db, redis)
 	paused.logs(asking)
 	paused.Pause()
 	testlock.Eventually(t, func() bool { return redis.Do("EXISTS", "fencelock/"+name) == int64(0) }, "the lock expires")
-	other := startReplica(t, db, redis)
+	other := startProgram(t, program, db, redis)
 	other.logs(saved)
 	other.terminate()
 	version := db.Strings("SELECT xmin::text FROM prices")
 
 	paused.Resume()
-	paused.logs(`not saved: .* is no longer held`)
+	paused.logs(pattern)
 	require.Equal(t, version, db.Strings("SELECT xmin::text FROM prices"))
-	paused.counts("fencelock_losses_total")
-	paused.logs(saved) // it goes on working
+	return paused
 }
 
 func TestAReplicaLeavesTheJobToTheHolder(t *testing.T) {
