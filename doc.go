@@ -69,6 +69,12 @@
 // closes them. The next Acquire opens them again. So create one Locker and share it: a new,
 // unclosed Locker for each request can use up the server's connections.
 //
+// You may reuse the arguments of a call once it has returned, even if it was cancelled. We copy the
+// strings, byte slices, slices of them and ZooKeeper requests that we still need. So a name may
+// point into a buffer that the next request overwrites, as Fiber's strings do. This holds for all
+// packages of fencelock, but a Locker or Fence from elsewhere need not promise it. The ctx is the
+// exception.
+//
 // # Never pass a pooled ctx
 //
 // Observers, and the hooks and tracers of your client, may read the values of a ctx after the call
