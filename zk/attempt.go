@@ -48,6 +48,8 @@ type attempt struct {
 	first          string // the node of the holder; protected by driver.mu, because any readHolder may change it
 	hasSharedToken bool   // there is a shared token, see share.go
 
+	reachedFront bool // it has had no predecessor, so it may have used the shared token
+
 	deleteSent atomic.Bool // a call has tried to delete the node
 }
 
@@ -238,6 +240,7 @@ func (d *driver) checkNode(ctx context.Context, a *attempt) error {
 
 // hold makes a grant of an attempt that has no predecessor.
 func (d *driver) hold(ctx context.Context, a *attempt) (g lease.Grant, err error) {
+	a.reachedFront = true
 	if g.First, g.Last, err = tokensOf(a.zxid, a.request.Min, a.request.Tokens); err != nil {
 		return g, err
 	}

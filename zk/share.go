@@ -93,6 +93,9 @@ func readSharedToken(ctx context.Context, s *zksession.Session, queue string) (t
 // deleteNode deletes a node of an attempt, and the shared token if nobody else shares the lock. Each attempt changes the version of
 // the container. So nobody can have joined since we looked.
 func (a *attempt) deleteNode(client *gozk.Conn, node string) error {
+	if a.request.Shared && !a.reachedFront {
+		return a.deleteWaitingReader(client, node)
+	}
 	if a.request.Shared && !a.isStillInCrowd(client) {
 		nodes, container, err := client.Children(a.queue)
 		if err != nil {
@@ -112,6 +115,22 @@ func (a *attempt) deleteNode(client *gozk.Conn, node string) error {
 		}
 	}
 	return client.Delete(node, -1)
+}
+
+// deleteWaitingReader deletes the node with its first request, because a process that has given up
+// may exit before it gets a reply. Then it deletes the token if no reader is left: the last holder
+// may have spared the token because it saw this node.
+func (a *attempt) deleteWaitingReader(client *gozk.Conn, node string) error {
+	if err := client.Delete(node, anyVersion); err != nil || a.isStillInCrowd(client) {
+		return err
+	}
+	// The attempt has left the queue, whatever becomes of these requests.
+	nodes, container, err := client.Children(a.queue)
+	if err == nil && slices.Contains(nodes, sharedToken) && !slices.ContainsFunc(nodes, isShared) {
+		_, _ = client.Multi(&gozk.CheckVersionRequest{Path: a.queue, Version: container.Version},
+			&gozk.DeleteRequest{Path: a.queue + "/" + sharedToken, Version: anyVersion})
+	}
+	return nil
 }
 
 // deleteAndCount deletes the node of a shared lock if the token exists, and learns in the same
