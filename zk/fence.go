@@ -30,9 +30,13 @@ type Client interface {
 //
 // For each name, one node keeps the greatest token that was admitted and the greatest that has written. These nodes are
 // never deleted, because they are needed as long as the data.
+//
+// A write whose ctx has ended may still be applied, but never after a later call of the same Fence
+// for that name. Such a call waits until the client has finished the abandoned one.
 type Fence struct {
 	records
-	strict bool
+	strict    bool
+	abandoned *abandonedCalls
 }
 
 // NewFence returns a fence. It accepts the options [fencelock.Prefix] and [ACL].
@@ -41,12 +45,13 @@ func NewFence(client Client, opts ...fencelock.Option) (*Fence, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Fence{records: r}, nil
+	abandoned := &abandonedCalls{running: make(map[string][]chan struct{})}
+	return &Fence{records: r, abandoned: abandoned}, nil
 }
 
 // Strict returns a fence for the same nodes that lets each token write only once. Use it if a write must not be repeated, for
 // example because it creates a sequential node.
-func (f *Fence) Strict() *Fence { return &Fence{f.records, true} }
+func (f *Fence) Strict() *Fence { return &Fence{f.records, true, f.abandoned} }
 
 // Admit implements [fencelock.Fence].
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
@@ -66,6 +71,10 @@ func (f *Fence) Multi(ctx context.Context, name string, t fencelock.Token, ops .
 	if len(ops) == 0 {
 		return nil, fmt.Errorf("fencelock: fence %q: Multi needs at least one operation; to claim the name without a write, call Admit", name)
 	}
+	ops, err := cloneOps(ops)
+	if err != nil {
+		return nil, fmt.Errorf("fencelock: fence %q: %w", name, err)
+	}
 	return f.run(ctx, name, t, true, ops)
 }
 
@@ -76,6 +85,7 @@ func (f *Fence) run(ctx context.Context, name string, t fencelock.Token, write b
 	if err := lease.CheckName(name); err != nil {
 		return nil, err
 	}
+	name = strings.Clone(name) // errors and abandoned calls keep it
 	results, err := f.attempt(ctx, name, t, write, ops)
 	if err != nil && !errors.Is(err, fencelock.ErrStale) {
 		err = fmt.Errorf("fencelock: fence %q: %w", name, err)
@@ -108,17 +118,15 @@ func (f *Fence) attempt(ctx context.Context, name string, t fencelock.Token, wri
 		if write {
 			after.written = max(r.written, t)
 		}
-		// What we have read may be out of date. So the leader checks the version. That does not stop a write whose caller has given
-		// up, because a check leaves the version as it is. But such a write cannot overwrite a later one: ZooKeeper runs the requests
-		// of a session in the order in which they were sent, and refuses late ones that were sent to another server before.
+		// What we have read may be out of date. So the leader checks the version. That does not
+		// stop an abandoned write, because a check leaves the version as it is. So we wait for its
+		// reply. If its connection breaks instead, ZooKeeper refuses it once the session has moved.
 		var guard any = &gozk.CheckVersionRequest{Path: path, Version: stat.Version}
 		if after != r {
 			text := fmt.Sprintf("%d %d", after.claimed, after.written)
 			guard = &gozk.SetDataRequest{Path: path, Data: []byte(text), Version: stat.Version}
 		}
-		results, err := zksession.Await(ctx, func() ([]gozk.MultiResponse, error) {
-			return f.client.Multi(append([]any{guard}, ops...)...)
-		})
+		results, err := f.abandoned.multi(ctx, f.client, name, append([]any{guard}, ops...))
 		if len(results) > 0 {
 			if errors.Is(results[0].Error, gozk.ErrBadVersion) {
 				continue

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	gozk "github.com/go-zookeeper/zk"
@@ -36,7 +37,7 @@ func Dialer(dial func(ctx context.Context, network, addr string) (net.Conn, erro
 // Auth authenticates each connection, for example with the scheme "digest" and "user:password". It can be given several
 // times. Auth is for New only.
 func Auth(scheme string, auth []byte) fencelock.Option {
-	c := zksession.Credential{Scheme: scheme, Auth: slices.Clone(auth)}
+	c := zksession.Credential{Scheme: strings.Clone(scheme), Auth: slices.Clone(auth)}
 	return func(s *option.Set) {
 		before, _ := s.Own(authKey).([]zksession.Credential)
 		s.Put(authKey, append(slices.Clone(before), c))
@@ -47,7 +48,8 @@ func Auth(scheme string, auth []byte) fencelock.Option {
 // PermRead, PermCreate and PermDelete. Shared locks also need PermWrite, and with it, all others need fewer requests. ACL is for
 // New, NewFence and NewTokens only.
 func ACL(acl ...gozk.ACL) fencelock.Option {
-	return func(s *option.Set) { s.Put(aclKey, slices.Clone(acl)) }
+	acl = cloneACL(acl)
+	return func(s *option.Set) { s.Put(aclKey, acl) }
 }
 
 // sessionConfig checks the options of New that describe the session.
@@ -66,7 +68,7 @@ func sessionConfig(servers []string, set option.Set) (zksession.Config, error) {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			addr = net.JoinHostPort(addr, strconv.Itoa(gozk.DefaultPort))
 		}
-		c.Servers = append(c.Servers, addr)
+		c.Servers = append(c.Servers, strings.Clone(addr))
 	}
 	rand.Shuffle(len(c.Servers), func(i, j int) { c.Servers[i], c.Servers[j] = c.Servers[j], c.Servers[i] })
 	if dial := set.Own(dialerKey); dial != nil {
