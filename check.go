@@ -17,8 +17,8 @@ type Checker interface {
 	// overlap. What else a check writes also has such a name, except for S3's folder "checks/". Any
 	// number of processes may check at once. The trial reports no events to [Observe]. Its findings are:
 	//
-	//   - trial is always there. It is never ok if the trial was left out, as on a server that is
-	//     read-only, or because another finding says why it would fail.
+	//   - trial is always there, unless Check returns an error. It is never ok if the trial was left
+	//     out, as on a server that is read-only, or because another finding says why it would fail.
 	//   - latency appears if a renewal takes more than a tenth of the TTL.
 	//   - wake-up appears if the server should wake waiters, but does not.
 	//
@@ -29,6 +29,9 @@ type Checker interface {
 	// broken connection or a timeout, Check repeats the trial once. It returns an error if that happens
 	// again, or has cost the trial a lock. It never repeats a trial that has seen two holders, a token
 	// that did not rise, or a lost lock.
+	//
+	// Beside an error, Check may return the findings that it has so far. Each of them is valid, but
+	// they do not show that the set-up is safe.
 	Check(ctx context.Context) ([]Finding, error)
 }
 
@@ -41,8 +44,10 @@ type Finding struct {
 	Level Level `json:"level"`
 	// Message says what was found, and what can happen because of it. The text may change.
 	Message string `json:"message"`
-	// Fix says what to change or to look up. If it changes a setting of the server, it also says what
-	// that costs other clients, and how to make it last. It is empty for [LevelOK].
+	// Fix says what to change or to look up, and what a change costs other clients. It has the
+	// commands only for a simple change, such as a GRANT. For a change to the server's persistence
+	// or replication, it warns of the wrong way, and links to the section of the manual that has
+	// the steps. It is empty for [LevelOK].
 	Fix string `json:"fix"`
 }
 

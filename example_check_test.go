@@ -17,7 +17,7 @@ func ExampleChecker() {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		findings, err := locker.Check(ctx)
-		if err != nil { // the check is incomplete, so it has proven nothing
+		if err != nil { // the findings are incomplete
 			log.Warn("cannot check the locks", "error", err)
 		}
 		var failures []error

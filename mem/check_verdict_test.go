@@ -65,6 +65,17 @@ func TestTheTrialIsRepeatedOnlyOnceAndOnlyIfItWasInterrupted(t *testing.T) {
 	}
 }
 
+func TestATrialThatEndsInAnErrorKeepsTheFindingsOfTheSurvey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := lockerThatTries(t, func(*driver, string) error { return io.EOF })
+		findings, err := l.engine.Check(t.Context(), lease.Checkup{Survey: func(ctx context.Context) (checkup.Report, error) {
+			return checkup.Run(ctx, checkup.Known("persistence", checkup.Warning("a risk", "a fix")))
+		}})
+		require.ErrorIs(t, err, io.EOF)
+		require.Equal(t, map[string]fencelock.Level{"persistence": fencelock.LevelWarning}, testlock.Findings(findings).Levels())
+	})
+}
+
 // In each case, a second trial would pass.
 func TestTheTrialIsNotRepeatedAfterABrokenPromise(t *testing.T) {
 	for text, deleted := range map[string]string{"two holders": firstSlot + "/trial", "no longer held": firstSlot} {

@@ -266,7 +266,7 @@ func TestCheckDoesNotBlameTheLocksForAServerThatStalls(t *testing.T) {
 			held.Wait()
 			<-resumed
 			testlock.Findings(findings).RequireOnly(t)
-			require.Equal(t, err != nil, findings == nil, "%v", err)
+			require.Equal(t, err == nil, testlock.Findings(findings).Levels()["trial"] == verified, "%v", err)
 		})
 	}
 }

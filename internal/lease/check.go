@@ -71,7 +71,7 @@ func (l *Locker) Check(ctx context.Context, c Checkup) ([]fencelock.Finding, err
 	case ctx.Err() == nil && l.open.Err() != nil:
 		err = fencelock.ErrClosed
 	}
-	return nil, fmt.Errorf("fencelock: check: %w", unmark(err))
+	return findings, fmt.Errorf("fencelock: check: %w", unmark(err))
 }
 
 func (l *Locker) check(ctx context.Context, c Checkup) ([]fencelock.Finding, error) {
