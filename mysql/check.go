@@ -151,33 +151,21 @@ func (c *checker) session() checkup.Answer {
 	return checkup.OK("autocommit is on")
 }
 
-// setGlobal returns the advice to change a variable for good.
-func (c *checker) setGlobal(name, value string) string {
-	if c.isMariaDB() {
-		return "as an administrator, run SET GLOBAL " + name + " = " + value + "; " + inOptionFile("the line "+name+"="+value)
-	}
-	return "as an administrator, run SET PERSIST " + name + " = " + value + "; which lasts after a restart"
-}
-
-// inOptionFile puts no punctuation after a value, because the server would not start with a copy of it.
-func inOptionFile(lines string) string {
-	return "to make it last, add " + lines + " under [mysqld] in the server's option file"
-}
-
 func (c *checker) persistence() (a checkup.Answer) {
 	const loss = ", so a crash of the machine can lose leases and what the fence has admitted"
-	const cost = ". The commits of every client will wait for the disk"
+	fix := "change it to 1, at the cost that the commits of every client wait for the disk; a change on the running server alone ends with a restart" +
+		checkup.Steps("docs/mysql.md#durability")
 	flush, known := c.variables["innodb_flush_log_at_trx_commit"]
 	if !known {
 		return checkup.Unknown("the server has no innodb_flush_log_at_trx_commit", "look up whether a commit waits for the disk")
 	}
 	if flush != "1" && flush != "3" {
-		a = checkup.Warning("innodb_flush_log_at_trx_commit is "+flush+loss, c.setGlobal("innodb_flush_log_at_trx_commit", "1")+cost)
+		a = checkup.Warning("innodb_flush_log_at_trx_commit is "+flush+loss, fix)
 	}
 	// With a binary log, recovery takes the last commits from there. Only MariaDB has the value 3,
 	// with which InnoDB does not rely on that.
 	if sync := c.variables["sync_binlog"]; isOn(c.variables["log_bin"]) && sync != "1" && flush != "3" {
-		a = a.And(checkup.Warning("the binary log is on and sync_binlog is "+sync+loss, c.setGlobal("sync_binlog", "1")+cost))
+		a = a.And(checkup.Warning("the binary log is on and sync_binlog is "+sync+loss, fix))
 	}
 	return a.Or(checkup.OK("a commit waits for the disk"))
 }
@@ -186,7 +174,7 @@ func (c *checker) cluster() checkup.Answer {
 	kind := severalPrimaries(c.variables)
 	switch {
 	case kind == "":
-		return checkup.OK("the server is not one of several primaries")
+		return checkup.OK("the server runs neither Galera nor Group Replication in multi-primary mode")
 	case c.sessions != nil:
 		return checkup.Failure("the nodes of "+kind+" do not share session locks, so this Locker refuses it", sqlkit.UseLeases).SkipTrial()
 	}

@@ -2,7 +2,8 @@ package mysql
 
 import (
 	"context"
-	"slices"
+	"fmt"
+	"strconv"
 
 	"github.com/fencelock/fencelock/internal/checkup"
 )
@@ -61,42 +62,87 @@ func (c *checker) isReplica(ctx context.Context) (bool, error) {
 	return false, err
 }
 
+// advisedTimeout is the timeout of semi-synchronous replication in docs/mysql.md#replicas, in ms.
+const advisedTimeout = 600_000
+
+// replication is what a primary tells about its replicas. What it does not know is empty.
+type replication struct {
+	connected string // how many replicas; only MariaDB tells
+
+	// These are about semi-synchronous replication.
+	enabled    string
+	active     string // off once it has fallen back to asynchronous replication
+	confirming string // how many replicas
+	waitsAlone string // whether commits wait while there is none
+	timeout    string // in ms
+}
+
+func (c *checker) readReplication(ctx context.Context) (r replication, _ error) {
+	for _, v := range []struct {
+		value       *string
+		kind, names string
+	}{
+		{&r.connected, "STATUS", "'Slaves_connected'"},
+		{&r.enabled, "VARIABLES", "'rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled'"},
+		{&r.active, "STATUS", "'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status'"},
+		{&r.confirming, "STATUS", "'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_source_clients'"},
+		{&r.waitsAlone, "VARIABLES", "'rpl_semi_sync_master_wait_no_slave', 'rpl_semi_sync_source_wait_no_replica'"},
+		{&r.timeout, "VARIABLES", "'rpl_semi_sync_master_timeout', 'rpl_semi_sync_source_timeout'"},
+	} {
+		values, err := c.column(ctx, "SHOW GLOBAL "+v.kind+" WHERE Variable_name IN ("+v.names+")")
+		if err != nil {
+			return replication{}, err
+		}
+		if len(values) > 0 { // a server has either the old name or the new one
+			*v.value = values[0]
+		}
+	}
+	return r, nil
+}
+
+const lossInFailover = "a replica that takes over may lack the last leases and what the fence has admitted"
+
+var useSemiSync = "never promote a replica that may lack commits; or use semi-synchronous replication with a timeout of ten minutes, " +
+	"at the cost that the writes of every client hang for that long while no replica is connected; " +
+	"do not turn it on for the primary before the replicas" + checkup.Steps("docs/mysql.md#replicas")
+
 func (c *checker) failover(ctx context.Context) (checkup.Answer, error) {
-	const loss = "a replica that takes over may lack the last leases and what the fence has admitted"
-	const semiSync = "never promote a replica that may lack commits. Or use semi-synchronous replication with a long timeout, " +
-		"at the cost that the writes of every client hang for that long while no replica is connected"
 	if logBin, known := c.variables["log_bin"]; known && !isOn(logBin) {
 		return checkup.OK("the binary log is off, so no asynchronous replica follows this server"), nil
 	}
-	var waits, confirming, connected []string // only MariaDB tells who is connected
-	for names, values := range map[string]*[]string{
-		"'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status'":   &waits,
-		"'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_source_clients'": &confirming,
-		"'Slaves_connected'": &connected,
-	} {
-		var err error
-		if *values, err = c.column(ctx, "SHOW GLOBAL STATUS WHERE Variable_name IN ("+names+")"); err != nil {
-			return checkup.Answer{}, err
-		}
-	}
-	several := slices.ContainsFunc(slices.Concat(confirming, connected), func(n string) bool { return n != "0" && n != "1" })
-	switch waiting := slices.ContainsFunc(waits, isOn); {
-	case waiting && !slices.ContainsFunc(confirming, isOn):
-		return c.writeNothing(checkup.Warning("commits wait for a semi-synchronous replica, but none is connected, so each write hangs until the timeout; after that, "+loss,
-			"start the missing replica; if it is gone for good, turn semi-synchronous replication off")), nil
-	case waiting && several:
-		return checkup.Unknown("a commit need not wait for each of the replicas, so "+loss,
-			"look up whether a failover promotes only a replica that has every commit"), nil
-	case waiting:
-		return checkup.OK("a commit waits for a replica, until the timeout of semi-synchronous replication"), nil
-	case len(connected) == 0:
-		return checkup.Unknown("the binary log is on, and the server does not tell who reads it; "+loss,
-			"look up whether a replica can take over; if so, "+semiSync), nil
-	case isOn(connected[0]):
-		return checkup.Warning("replication is asynchronous, so "+loss, semiSync+
-			". First, on each replica, "+c.setGlobal("rpl_semi_sync_slave_enabled", "ON")+", and run STOP SLAVE IO_THREAD; START SLAVE IO_THREAD; "+
-			"Then, on this server, run SET GLOBAL rpl_semi_sync_master_timeout = 600000, GLOBAL rpl_semi_sync_master_enabled = ON; "+
-			inOptionFile("the lines rpl_semi_sync_master_timeout=600000 and rpl_semi_sync_master_enabled=ON")), nil
+	switch r, err := c.readReplication(ctx); {
+	case err != nil:
+		return checkup.Answer{}, err
+	case isOn(r.enabled):
+		return c.semiSync(r), nil
+	case r.connected == "":
+		return checkup.Unknown("the binary log is on, and the server does not tell who reads it; "+lossInFailover,
+			"look up whether a replica can take over; if so, "+useSemiSync), nil
+	case isOn(r.connected):
+		return checkup.Warning("replication is asynchronous, so "+lossInFailover, useSemiSync), nil
 	}
 	return checkup.OK("no replica is connected"), nil
+}
+
+// semiSync judges a primary on which semi-synchronous replication is enabled.
+func (c *checker) semiSync(r replication) checkup.Answer {
+	timeout, _ := strconv.ParseUint(r.timeout, 10, 64) // 0 gives a warning
+	fallback := fmt.Sprintf("after %d ms without an answer, replication becomes asynchronous", timeout)
+	hangs := "commits wait for a semi-synchronous replica, but none is connected, so each write hangs; " + fallback
+	findReplica := checkup.AskAboutPromotion("replica") + checkup.Steps("docs/mysql.md#a-missing-replica")
+	several := func(n string) bool { return isOn(n) && n != "1" }
+	switch alone := !isOn(r.confirming); {
+	case !isOn(r.active), alone && !isOn(r.waitsAlone):
+		return checkup.Warning("semi-synchronous replication has fallen back to asynchronous, so "+lossInFailover, findReplica)
+	case alone && timeout >= advisedTimeout:
+		return c.writeNothing(checkup.Failure("no lock can be acquired: "+hangs, findReplica))
+	case alone:
+		return c.writeNothing(checkup.Warning(hangs+", and "+lossInFailover, findReplica))
+	case timeout < advisedTimeout:
+		return checkup.Warning(fallback+", so a primary that is cut off soon grants locks that its successor does not know", useSemiSync)
+	case several(r.confirming), several(r.connected):
+		return checkup.Unknown("a commit need not wait for each of the replicas, so "+lossInFailover,
+			"look up whether a failover promotes only a replica that has every commit")
+	}
+	return checkup.OK("a commit waits for a replica; " + fallback)
 }

@@ -1,7 +1,6 @@
 package mysql_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -37,7 +36,9 @@ func TestCheckWritesNothingOnAReplica(t *testing.T) {
 		return r
 	}
 	checkAs("root").Require(t, "read-only", isWarning, "replica")
-	checkAs("fencelock").Require(t, "read-only", isWarning, "replica")
+	r := checkAs("fencelock")
+	r.Require(t, "read-only", isWarning, "replica")
+	require.NotContains(t, r.Require(t, "cluster", isOK, "Galera").Message, "not one of", "its source may be a second primary")
 
 	replica.Exec("STOP REPLICA")
 	replica.Exec("CREATE USER plain")
@@ -50,38 +51,77 @@ func TestCheckWritesNothingOnAReplica(t *testing.T) {
 	eventually(t, func() bool { return len(replica.Strings("SELECT name FROM fencelock_locks")) == 2 }, "replication goes on")
 }
 
-func TestFixOfFailoverSurvivesARestart(t *testing.T) {
+func TestTheLevelsOfASemiSynchronousPrimaryWithoutAReplica(t *testing.T) {
+	s := startPrimary(t)
+	dialect := strings.NewReplacer("source", "master", "replica", "slave")
+	if !s.IsMariaDB() {
+		dialect = strings.NewReplacer()
+		s.Exec("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
+	}
+	with := func(settings ...string) testlock.Findings {
+		for _, setting := range settings {
+			s.Exec(dialect.Replace("SET GLOBAL rpl_semi_sync_source_" + setting))
+		}
+		return check(t, mysql.NewLease, dial(t, s.DSN()))
+	}
+	with("timeout = 600000", "enabled = ON").Require(t, "failover", isFailure, "hangs", "promoted")
+	with("timeout = 599999").Require(t, "failover", isWarning, "hangs", "promoted")
+
+	with("timeout = 1")
+	addForeignData(t, s) // lets the timeout pass
+	for _, settings := range [][]string{{"timeout = 600000"}, {"enabled = OFF", "wait_no_replica = OFF", "enabled = ON"}} {
+		r := with(settings...)
+		r.Require(t, "failover", isWarning, "fallen back", "promoted")
+		r.Require(t, "trial", isOK)
+	}
+}
+
+func TestTheStepsForReplicasKeepTheDataAndLast(t *testing.T) {
 	s := startPrimary(t)
 	requireIntact := addForeignData(t, s)
 	now := func() testlock.Findings { return check(t, mysql.NewLease, dial(t, s.DSN())) }
-	if !s.IsMariaDB() {
-		now().Require(t, "failover", isUnknown, "semi-synchronous")
-		s.Exec("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
-		s.Exec("SET GLOBAL rpl_semi_sync_source_timeout = 600000, GLOBAL rpl_semi_sync_source_enabled = ON")
-		now().Require(t, "failover", isWarning, "hangs")
-		return
+	alone, asynchronous, timeout := isUnknown, isUnknown, "rpl_semi_sync_source_timeout"
+	if s.IsMariaDB() {
+		alone, asynchronous, timeout = isOK, isWarning, "rpl_semi_sync_master_timeout"
 	}
-	now().Require(t, "failover", isOK, "no replica")
+	now().Require(t, "failover", alone)
 	replica := s.StartReplica(t)
-	awaitConfirming := func(n string) {
-		eventually(t, func() bool {
-			return slices.Contains(s.Strings("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_clients'"), "Rpl_semi_sync_master_clients|"+n)
-		}, n+" replicas confirm commits")
+	steps := testserver.Steps(t, now().Require(t, "failover", asynchronous, "every client").Fix)
+	require.Len(t, steps, 5)
+	awaitReplica := func() {
+		eventually(t, func() bool { return strings.HasSuffix(follow(s, steps[3])[0], "|1") }, "the replica confirms commits")
 	}
-	onReplica, onPrimary, _ := strings.Cut(now().Require(t, "failover", isWarning, "every client").Fix, "Then, on this server")
-	apply(t, replica, onReplica)
-	apply(t, s, onPrimary)
-	awaitConfirming("1")
-	now().Require(t, "failover", isOK, "waits for a replica")
+	follow(s, steps[0])
+	follow(replica, steps[1:3]...)
+	awaitReplica()
+	follow(s, steps[4])
+	now().Require(t, "failover", isOK, "waits for a replica", "asynchronous")
 
-	replica.Kill()
-	s.Restart()
-	r := now()
-	r.Require(t, "failover", isWarning, "hangs")
-	r.Require(t, "trial", isUnknown, "failover")
+	s.Exec("SET GLOBAL " + timeout + " = DEFAULT")
+	require.Equal(t, steps, testserver.Steps(t, now().Require(t, "failover", isWarning, "10000 ms").Fix))
 
+	loseReplica := func() (fix string) {
+		replica.Kill()
+		s.Restart()
+		r := now()
+		r.Require(t, "trial", isUnknown, "failover")
+		return r.Require(t, "failover", isFailure, "hangs", "promoted").Fix
+	}
+	missing := testserver.Steps(t, loseReplica())
 	replica.Restart()
-	awaitConfirming("1")
-	requireIntact()
+	require.Equal(t, "1", follow(replica, missing[0])[0], "it has not been promoted")
+	awaitReplica()
 	now().Require(t, "failover", isOK, "waits for a replica")
+
+	for _, promotion := range []string{"STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = OFF"} {
+		replica.Exec(promotion)
+	}
+	require.Equal(t, []string{"0"}, follow(replica, missing[0]), "the first step shows a promotion")
+
+	loseReplica()
+	follow(s, missing[1:]...)
+	now().Require(t, "trial", isOK)
+	s.Restart()
+	requireIntact()
+	now().Require(t, "failover", alone)
 }

@@ -28,24 +28,39 @@ func check(t *testing.T, style constructor, db *sql.DB, opts ...fencelock.Option
 	return testlock.Check(t, open(t, style, db, append(opts, fencelock.Prefix(t.Name()))...))
 }
 
-var (
-	statementInFix = regexp.MustCompile(`(SET|GRANT|ALTER|CREATE|INSERT|RENAME|STOP|START) [^;]*;`)
-	optionInFix    = regexp.MustCompile(`\w+=\S+`) // a full stop after the value would keep the server from starting
-)
+var statementInFix = regexp.MustCompile(`(SET|GRANT|ALTER|CREATE|INSERT|RENAME) [^;]*;`)
 
 // apply does what a fix says. An administrator's session has another database than the service.
 func apply(t *testing.T, s *testserver.MySQL, fix string) {
 	t.Helper()
 	statements := statementInFix.FindAllString(fix, -1)
-	options := optionInFix.FindAllString(fix, -1)
-	require.NotZero(t, len(statements)+len(options), fix)
+	require.NotEmpty(t, statements, fix)
 	admin := s.NewDatabase(t)
 	for _, statement := range statements {
 		admin.Exec(statement)
 	}
-	for _, option := range options {
-		s.AddOption(option)
+}
+
+// follow runs the statements of a page's steps, adds their options to the option file, and returns
+// the rows. It leaves out the items for the other kind of server.
+func follow(s *testserver.MySQL, steps ...string) (rows []string) {
+	other := "MariaDB:"
+	if s.IsMariaDB() {
+		other = "MySQL:"
 	}
+	const item = "\n   - "
+	for text := range strings.SplitSeq(strings.Join(steps, item), item) {
+		for _, code := range testserver.CodeSpans(text) {
+			switch {
+			case strings.HasPrefix(text, other):
+			case strings.HasSuffix(code, ";"):
+				rows = append(rows, s.Strings(code)...)
+			case strings.Contains(code, "="):
+				s.AddOption(code)
+			}
+		}
+	}
+	return rows
 }
 
 // addForeignData returns a function that requires the data to be intact.
@@ -107,9 +122,9 @@ func TestFixesOfPersistenceSurviveARestart(t *testing.T) {
 	persistence := func(level fencelock.Level, text string) (fix string) {
 		return check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "persistence", level, text).Fix
 	}
-	apply(t, s, persistence(isWarning, "innodb_flush_log_at_trx_commit is 2"))
+	follow(s, testserver.Steps(t, persistence(isWarning, "innodb_flush_log_at_trx_commit is 2"))...)
 	s.Exec("SET GLOBAL sync_binlog = 0")
-	apply(t, s, persistence(isWarning, "sync_binlog is 0"))
+	follow(s, testserver.Steps(t, persistence(isWarning, "sync_binlog is 0"))...)
 	persistence(isOK, "")
 	if testing.Short() {
 		return

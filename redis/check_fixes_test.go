@@ -1,9 +1,10 @@
 package redis_test
 
 import (
+	"fmt"
+	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,24 +47,83 @@ func TestTheFixForASettingKeepsTheDataAndLasts(t *testing.T) {
 
 func TestTheStepsOfThePageKeepTheDataAndTheFence(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../docs/redis.md")
-	require.NoError(t, err)
-	steps := regexp.MustCompile(`(?s)## Persistence\n.*?\n(1\. .*?)\n\n`).FindSubmatch(page)
-	require.NotNil(t, steps)
 	s := testserver.StartRedisInUse(t)
 	fence := newFence(t, dial(t, s.Addr()))
 	require.NoError(t, fence.Set(long(t), "n", 2, "data", "new"))
-	s.Follow(string(steps[1]))
+	s.Follow("docs/redis.md#persistence")
 	require.ErrorIs(t, fence.Set(long(t), "n", 1, "data", "old"), fencelock.ErrStale)
 	checkFinds(t, dial(t, s.Addr()))
+}
+
+// twins are a primary and a replica that share their start-up settings.
+type twins struct {
+	testserver.Pair
+	t *testing.T
+}
+
+func (p *twins) replicate() {
+	host, port, err := net.SplitHostPort(p.Primary.Addr())
+	require.NoError(p.t, err)
+	p.Replica.Do("REPLICAOF", host, port)
+	p.WaitSynced()
+}
+
+// follow applies a step to the replica only if the step says so.
+func (p *twins) follow(steps []string) {
+	for _, step := range steps {
+		p.Primary.Apply(step)
+		if strings.Contains(step, "**every**") || strings.Contains(step, "**each**") {
+			p.Replica.Apply(step)
+		}
+	}
+}
+
+// failOverAndRestart adds a key, and requires that each server finds all keys on its own disk.
+func (p *twins) failOverAndRestart() {
+	keys := func(s *testserver.Redis) int { return len(s.Do("KEYS", "foreign:*").([]any)) }
+	want := keys(p.Primary) + 1
+	p.Primary.Do("SET", fmt.Sprint("foreign:", want), "new")
+	p.Primary.FailOver(p.Replica)
+	p.Primary, p.Replica = p.Replica, p.Primary
+	for _, s := range []*testserver.Redis{p.Replica, p.Primary} {
+		s.Do("CONFIG", "SET", "rdb-key-save-delay", "0")
+		s.Do("SAVE") // as in an orderly shutdown
+		s.Restart()
+		require.Equal(p.t, want, keys(s))
+	}
+}
+
+func TestTheStepsForPersistenceSurviveAFailoverAndARestartAfterEach(t *testing.T) {
+	t.Parallel()
+	steps := testserver.Steps(t, "docs/redis.md#persistence")
+	for done := 1; done <= len(steps); done++ {
+		t.Run(fmt.Sprint("after step ", done), func(t *testing.T) {
+			if testing.Short() && done < len(steps) {
+				t.Skip("long: make test-long runs it")
+			}
+			t.Parallel()
+			first := testserver.StartRedisInUse(t, "repl-diskless-sync-delay 0")
+			p := twins{testserver.Pair{Primary: first, Replica: first.StartTwin()}, t}
+			p.replicate()
+			p.follow(steps[:done])
+			p.failOverAndRestart()
+			if done < len(steps) { // the page says to begin again
+				p.replicate()
+				p.follow(steps)
+				p.failOverAndRestart()
+			}
+			for _, s := range []*testserver.Redis{p.Primary, p.Replica} {
+				testlock.Check(t, open(t, dial(t, s.Addr()))).Require(t, "persistence", verified)
+			}
+		})
+	}
 }
 
 func TestTheFixForAFullServerKeepsTheDataAndLasts(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedisInUse(t, durableLines...)
 	s.Do("SETRANGE", "large", "4000000", "x")
-	s.Do("CONFIG", "SET", "maxmemory", "2mb")
-	s.Do("CONFIG", "REWRITE")
+	s.Apply("`CONFIG SET maxmemory 2mb` and `maxmemory 2mb`")
 	s.Follow(checkFinds(t, dial(t, s.Addr()), "failure trial").Require(t, "trial", failure, "OOM").Fix)
 	checkFinds(t, dial(t, s.Addr()))
 }
@@ -102,6 +162,8 @@ func TestTheFixForAMissingPrivilegeLastsAndOpensNoForeignKey(t *testing.T) {
 				users := filepath.Join(t.TempDir(), "users.acl")
 				require.NoError(t, os.WriteFile(users, nil, 0o600))
 				lines = append(lines, "aclfile "+strconv.Quote(users))
+			} else {
+				lines = append(lines, "user app off") // a second line for the user would keep Redis from starting
 			}
 			s := testserver.StartRedisInUse(t, lines...)
 			s.Do(strings.Fields("ACL SETUSER app on >zqzq ~* &* +@all " + rules)...)

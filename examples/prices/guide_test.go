@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"io"
 	"math"
 	"net"
@@ -9,7 +8,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
@@ -17,7 +15,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -221,27 +218,6 @@ func TestARefusedWriteIsCounted(t *testing.T) {
 	require.Empty(t, db.Strings("SELECT product FROM prices"))
 }
 
-// startDefaultRedis starts a Redis that has a configuration file and the default persistence.
-func startDefaultRedis(t *testing.T) (*testserver.Process, *goredis.Client) {
-	dir, addr := t.TempDir(), freeAddr(t)
-	host, port, _ := net.SplitHostPort(addr)
-	conf := filepath.Join(dir, "redis.conf")
-	require.NoError(t, os.WriteFile(conf, fmt.Appendf(nil, "bind %s\nport %s\ndir %q\n", host, port, dir), 0o600))
-	client := goredis.NewClient(&goredis.Options{Addr: addr})
-	t.Cleanup(func() { client.Close() })
-	return testserver.Start(t, testserver.Command{
-		Path: testserver.Binary(t, "install redis-server", "redis-server"), Args: []string{conf}, Dir: dir,
-		Ready: func(pid int) error {
-			info, err := client.Info(t.Context()).Result()
-			isOurs, isLoaded := strings.Contains(info, fmt.Sprintf("process_id:%d\r", pid)), strings.Contains(info, "\nloading:0")
-			if err == nil && (!isOurs || !isLoaded) {
-				err = fmt.Errorf("process %d does not serve %s", pid, addr)
-			}
-			return err
-		},
-	}), client
-}
-
 func TestTheLastStepKeepsTheDataAndEndsWithGreenChecks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds the command")
@@ -250,15 +226,12 @@ func TestTheLastStepKeepsTheDataAndEndsWithGreenChecks(t *testing.T) {
 	build := exec.CommandContext(t.Context(), "go", "-C", "../..", "build", "-o", bin, "./cmd/fencelock")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	testserver.Binary(t, "install redis-tools", "redis-cli")
 	db := setUp(t)
-	server, redis := startDefaultRedis(t)
-	require.NoError(t, redis.Set(t.Context(), "foreign", "data", 0).Err())
+	redis := testserver.StartRedisInUse(t)
 	sh := func(script string) error {
-		const toOurRedis = `redis-cli() { command redis-cli -u "redis://$REDIS_ADDR" "$@"; }` + "\n"
-		cmd := exec.CommandContext(testlock.Long(t), "bash", "-ec", toOurRedis+script)
+		cmd := exec.CommandContext(testlock.Long(t), "bash", "-ec", script)
 		cmd.Env = append(cmd.Environ(),
-			"PATH="+bin+":"+os.Getenv("PATH"), "REDIS_ADDR="+redis.Options().Addr, "DATABASE_URL="+db.copierURL)
+			"PATH="+bin+":"+os.Getenv("PATH"), "REDIS_ADDR="+redis.Addr(), "DATABASE_URL="+db.copierURL)
 		printed, failure := cmd.CombinedOutput()
 		t.Logf("%s\n%s", script, printed)
 		return failure
@@ -269,10 +242,9 @@ func TestTheLastStepKeepsTheDataAndEndsWithGreenChecks(t *testing.T) {
 
 	require.Error(t, sh(checkRedis))
 	require.NoError(t, sh(checkRedis+" --accept persistence"))
+	require.Contains(t, read(t, "../../docs/guide.md"), "(redis.md#persistence)")
+	redis.Follow("docs/redis.md#persistence")
 	require.NoError(t, sh(step))
-	server.Restart()
-	require.Equal(t, "data", redis.Get(t.Context(), "foreign").Val())
-	require.NoError(t, sh(checkRedis))
 
 	db.Exec("REVOKE ALL ON fencelock_locks FROM copier")
 	require.Error(t, sh(step), "the guide says that check needs this table")

@@ -3,8 +3,9 @@
 //
 // Every finding keeps four rules:
 //
-//   - Its fix is safe on a server that has data, and can be pasted. It names its cost to other
-//     clients, and the step that makes it last. It shows Go only if the command cannot get it.
+//   - Its fix is safe on a server that has data, names its cost to other clients, and serves both
+//     Go programmers and users of the command. A fix that changes the server's persistence or
+//     replication has no commands: it warns of the wrong way, and ends with [Steps].
 //   - Asking disturbs nothing, and writes nothing to a replica.
 //   - "ok" is verified. What is only inferred is "unknown".
 //   - "failure" is proven, and one cause gives one finding.
@@ -56,6 +57,19 @@ func Failure(message, fix string) Answer { return answer(fencelock.LevelFailure,
 func Forbidden(err error, fix string) Answer {
 	return Failure("the check's own names are forbidden, so the trial cannot run; "+
 		"your locks fail too, unless their names are allowed: "+err.Error(), fix)
+}
+
+// Steps returns the end of a fix whose procedure stands in a section of the manual, such as
+// "docs/redis.md#persistence". Released programs print the link, so the section keeps its heading.
+func Steps(section string) string {
+	return "; follow the steps in https://github.com/fencelock/fencelock/blob/main/" + section
+}
+
+// AskAboutPromotion begins the fix for a primary that misses its replica. After a failover, the
+// wait for that replica is all that keeps the former primary from granting locks.
+func AskAboutPromotion(replica string) string {
+	return "first find out whether a " + replica + " was promoted; if so, stop this server, " +
+		"because there can be two holders if it accepts writes"
 }
 
 // SkipTrial returns a as the reason to leave the trial out, because it would do harm or fail for

@@ -101,12 +101,6 @@ func (c *checker) row(ctx context.Context, s Statement, args []any, dest ...any)
 	return c.db.Do(ctx, func(conn Conn) error { return QueryRow(ctx, conn.Unprepared(), c.db.tables.SQL(s), args, dest...) })
 }
 
-// alterSystem returns the advice to change a setting. ALTER SYSTEM fails in a list of statements.
-// It also refuses a line break in a value, and the command wraps no text in backquotes.
-func alterSystem(assignment string) string {
-	return "as a superuser, run `ALTER SYSTEM SET " + assignment + ";` which lasts after a restart, and then, by itself, `SELECT pg_reload_conf();`"
-}
-
 func (c *checker) version(ctx context.Context) (checkup.Answer, error) {
 	const oldest = 14
 	var number int64
@@ -131,13 +125,14 @@ func (c *checker) persistence(ctx context.Context) (a checkup.Answer, err error)
 	if err = c.row(ctx, `SELECT current_setting('fsync') = 'on', current_setting('full_page_writes') = 'on'`, nil, &fsync, &fullPages); err != nil {
 		return a, err
 	}
+	steps := "; the setting alone does not protect what is already written" + checkup.Steps("docs/postgres.md#durability")
 	if !fsync {
 		a = checkup.Warning("fsync is off, so a crash of the machine can lose locks and what the fence has admitted",
-			alterSystem("fsync = on")+" then run sync on the server's machine. The commits of every client will wait for the disk")
+			"turn it on, at the cost that the commits of every client wait for the disk"+steps)
 	}
 	if !fullPages {
 		a = a.And(checkup.Warning("full_page_writes is off, so a crash of the machine can corrupt the tables, unless the storage prevents torn pages, as ZFS does",
-			alterSystem("full_page_writes = on")+" the writes of every client will produce more WAL"))
+			"turn it on, at the cost that the writes of every client produce more WAL"+steps))
 	}
 	return a.Or(checkup.OK("fsync and full_page_writes are on")), nil
 }

@@ -33,11 +33,9 @@ func (c *checker) readOnly(ctx context.Context) (checkup.Answer, error) {
 	return checkup.OK("the server takes writes"), nil
 }
 
-// describeCommits returns what commits wait for, the role and database whose setting that is, and the
-// slots of standbys that are not connected.
+// describeCommits returns what commits wait for, and the slots of standbys that are not connected.
 const describeCommits = `
 SELECT current_setting('synchronous_standby_names'), current_setting('synchronous_commit') = 'local',
-	quote_ident(session_user) || ' IN DATABASE ' || quote_ident(current_database()),
 	coalesce((SELECT string_agg(slot_name, ', ') FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active), '')`
 
 // listSenders returns the name and sync_state of each receiver of WAL, and whether it is a standby.
@@ -105,31 +103,28 @@ func parseStandbyNames(setting string) (listed []string, needed int) {
 }
 
 func (c *checker) failover(ctx context.Context) (checkup.Answer, error) {
-	var setting, role, absent string
+	var setting, absent string
 	var local bool
-	if err := c.row(ctx, describeCommits, nil, &setting, &local, &role, &absent); err != nil {
+	if err := c.row(ctx, describeCommits, nil, &setting, &local, &absent); err != nil {
 		return checkup.Answer{}, err
 	}
 	listed, needed := parseStandbyNames(setting)
 	all, err := c.readSenders(ctx, listed)
 	const risk = ", so a failover can lose locks and what the fence has admitted"
-	names := fmt.Sprintf("FIRST %d (%s)", len(all.standbys), strings.ReplaceAll(strings.Join(all.standbys, ", "), "'", "''"))
-	waitForAll := "never promote a standby that may lack commits. Or make commits wait for each standby, at the cost that the writes of " +
-		"every client hang while one is down or lags. Leave out the name of any backup tool, or they hang at once: " +
-		alterSystem("synchronous_standby_names = '"+names+"'")
+	waitForAll := "never promote a standby that may lack commits; or make commits wait for each standby (" + strings.Join(all.standbys, ", ") +
+		"), at the cost that the writes of every client hang while one is down or lags; do not name a backup tool or use a wildcard" +
+		checkup.Steps("docs/postgres.md#standbys")
 	impostor := strings.Join(all.impostors, ", ") + " is no standby, but synchronous_standby_names lets it confirm commits in place of one" + risk
 	switch spare := len(all.standbys) > 0 && all.confirming > needed; {
 	case err != nil:
 		return checkup.Answer{}, err
 	case all.confirming < needed && !local:
 		return checkup.Failure(fmt.Sprintf("every commit hangs, because synchronous_standby_names = '%s' needs %d standbys, and %d are connected", setting, needed, all.confirming),
-			"start the missing standby; if it is gone for good, remove it from synchronous_standby_names").SkipTrial(), nil
+			checkup.AskAboutPromotion("standby")+checkup.Steps("docs/postgres.md#a-missing-standby")).SkipTrial(), nil
 	case len(all.unconfirmed) > 0:
 		return checkup.Warning("commits do not wait for the standby "+strings.Join(all.unconfirmed, ", ")+risk, waitForAll), nil
 	case len(all.standbys) > 0 && local:
-		return checkup.Warning("with synchronous_commit = local, commits wait for no standby"+risk,
-			"remove synchronous_commit from the URL, run ALTER ROLE "+role+" SET synchronous_commit = on; which lasts, and reconnect. "+
-				"All writes of this role will hang while the standby is down"), nil
+		return checkup.Warning("with synchronous_commit = local, commits wait for no standby"+risk, waitForAll), nil
 	case spare && len(all.impostors) > 0 && all.hidden:
 		return checkup.Unknown("sync_state is hidden from this role; by its name, "+impostor, waitForAll), nil
 	case spare && len(all.impostors) > 0:

@@ -39,9 +39,11 @@ func (e *Exam) Report(ctx context.Context, server string, spare bool) (checkup.R
 // verdict is the answer for a server on which we cannot lock.
 type verdict func(message, fix string) checkup.Answer
 
-// lastingConfig ends a fix that uses CONFIG SET. In a container, CONFIG REWRITE often has no file,
-// and an argument overrides the file.
-const lastingConfig = "`CONFIG REWRITE`, and make the same change wherever else the server gets its settings at start-up"
+// setConfig returns the advice to change a setting for good. We never advise CONFIG REWRITE: it
+// copies modules and included users into the file, and the server then does not start again.
+func setConfig(setting string) string {
+	return "run `CONFIG SET " + setting + "`, and put `" + setting + "` into the server's start-up settings"
+}
 
 // notPlain matches what an ACL pattern, or a line for redis-cli, cannot contain literally.
 var notPlain = regexp.MustCompile(`[^\w/:.{}-]`)
@@ -58,7 +60,8 @@ func (n *Node) grant(prefix, rules string) string {
 		user = c.Options().Username
 	}
 	pattern := notPlain.ReplaceAllStringFunc(prefix, func(s string) string { return strings.Repeat("?", len(s)) }) + "*"
-	return fmt.Sprintf("run `ACL SETUSER %s (%s)` on the server and its replicas, and then `ACL SAVE` if they have an aclfile, or else `CONFIG REWRITE`",
+	return fmt.Sprintf("run `ACL SETUSER %s (%s)` on the server and its replicas, and then `ACL SAVE` if they have an aclfile; "+
+		"without one, replace the user's line in their start-up settings by the one that `ACL LIST` shows",
 		cmp.Or(user, "YOUR_USER"), strings.ReplaceAll(rules, "PREFIX", pattern))
 }
 
@@ -103,14 +106,15 @@ func (e *Exam) refusal(unfit verdict) checkup.Answer {
 		message = "the user may not lock the check's own names, which begin with fencelock-check/"
 		fix = e.node.grant(e.needs.Prefix, "~PREFIX "+e.needs.Commands) + "; the user can then run scripts, and change every key with the prefix"
 	case strings.Contains(text, "NOREPLICAS"):
-		fix = "bring back the replicas that min-replicas-to-write asks for; with a lower number, a failover could lose more writes of all clients"
+		fix = checkup.AskAboutPromotion("replica") +
+			"; otherwise bring back the replicas that min-replicas-to-write asks for; with a lower number, a failover could lose more writes of all clients"
 	case strings.Contains(text, "OOM "):
 		size := "SIZE"
 		if used, err := strconv.ParseInt(e.info["used_memory"], 10, 64); err == nil {
 			limit, _ := strconv.ParseInt(e.config["maxmemory"], 10, 64)
 			size = fmt.Sprint((max(used, limit)>>20)*5/4+16, "mb")
 		}
-		fix = "delete data that nobody needs; or, only if the machine has that much memory to spare, run `CONFIG SET maxmemory " + size + "`, then " + lastingConfig
+		fix = "delete data that nobody needs; or, only if the machine has that much memory to spare, " + setConfig("maxmemory "+size)
 	}
 	a := unfit(message+": "+e.Refusal.Error(), fix)
 	if e.info["role"] == "" { // it tells nothing, probably for the same cause
@@ -149,39 +153,32 @@ func (e *Exam) eviction() checkup.Answer {
 	}
 	return checkup.Warning("maxmemory-policy is "+policy+", so a full server forgets "+loses,
 		"if the server is also a cache, give the locks another one, because with noeviction a full server refuses new data from all clients; "+
-			"otherwise run `CONFIG SET maxmemory-policy noeviction`, then "+lastingConfig)
+			"otherwise "+setConfig("maxmemory-policy noeviction"))
 }
 
 func (e *Exam) persistence() checkup.Answer {
-	// A server that starts with appendonly yes ignores its snapshot. So the file must be complete
-	// before the setting can survive a restart.
-	const (
-		written = "wait until `INFO persistence` shows `aof_enabled:1`, `aof_rewrite_scheduled:0`, `aof_rewrite_in_progress:0` and `aof_last_bgrewrite_status:ok`"
-		steps   = "; " + written + "; only then run " + lastingConfig + "; every write of every client then waits for the disk"
-		always  = "`CONFIG SET appendfsync always`"
-		during  = "`CONFIG SET no-appendfsync-on-rewrite no`"
-		lookUp  = "look up that it has appendonly yes and appendfsync always; change them only as docs/redis.md#persistence says, or a restart can erase all data"
-	)
-	loses, fsync, andDuring := e.needs.Loses, e.config["appendfsync"], ""
-	if e.config["no-appendfsync-on-rewrite"] == "yes" {
-		andDuring = " and " + during
-	}
+	// A server that starts with appendonly yes ignores its snapshot. That also endangers a replica
+	// that shares the settings of a primary which already has its file.
+	safely := "; do not begin with a file, chart or argument, because a restart can then erase all data of the server or its replicas" +
+		checkup.Steps("docs/redis.md#persistence")
+	fix := "make every write of every client wait for an append-only file" + e.needs.Otherwise + safely
+	lookUp := "look up whether appendonly is on and appendfsync is always, and change them if not" + safely
+	loses, fsync := e.needs.Loses, e.config["appendfsync"]
 	switch {
 	case e.config["appendonly"] == "no":
-		return checkup.Warning("appendonly is off, so a restart forgets the latest "+loses,
-			"run `CONFIG SET appendonly yes` and "+always+andDuring+" on the running server, because editing its file and restarting it erases all data"+steps+e.needs.Otherwise)
+		return checkup.Warning("appendonly is off, so a crash forgets the latest "+loses, fix)
 	case e.info["aof_last_bgrewrite_status"] == "err":
 		return checkup.Warning("the last rewrite of the append-only file has failed; if it was the first, a restart can erase all data",
-			"do not restart the server; remove the cause that its log names, and run `BGREWRITEAOF`, which loads the disk for all clients; "+
-				written+"; if appendonly is new, only then run "+lastingConfig)
+			"do not restart the server until a rewrite has succeeded"+checkup.Steps("docs/redis.md#a-failed-rewrite"))
 	case fsync != "" && fsync != "always":
-		return checkup.Warning("appendfsync is "+fsync+", so a crash can forget the latest "+loses, "run "+always+andDuring+steps+e.needs.Otherwise)
-	case andDuring != "":
-		return checkup.Warning("no-appendfsync-on-rewrite is on, so a crash during a rewrite or a snapshot can forget the latest "+loses, "run "+during+steps)
+		return checkup.Warning("appendfsync is "+fsync+", so a crash can forget the latest "+loses, fix)
+	case e.config["no-appendfsync-on-rewrite"] == "yes":
+		return checkup.Warning("no-appendfsync-on-rewrite is on, so a crash during a rewrite or a snapshot can forget the latest "+loses, fix)
 	case e.info["aof_enabled"] == "":
 		return checkup.Unknown("the server does not tell whether a restart forgets "+loses, lookUp)
 	case e.info["aof_rewrite_in_progress"] == "1", e.info["aof_rewrite_scheduled"] == "1":
-		return checkup.Unknown("the append-only file is being rewritten; if this is the first time, it is not complete yet", written+", and check again")
+		return checkup.Unknown("the append-only file is being rewritten; if this is the first time, it is not complete yet",
+			"check again when the rewrite has finished; until then, do not restart the server or change its start-up settings")
 	case fsync == "":
 		return checkup.Unknown("appendonly is on, but the server refuses CONFIG GET, which tells appendfsync", lookUp)
 	}

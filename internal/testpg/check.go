@@ -41,6 +41,7 @@ func RunCheck(t *testing.T, open Open) {
 		"Rights":                 open.findsRights,
 		"SchemasAndOldRows":      open.findsSchemasAndOldRows,
 		"FixesOfFailoverLast":    open.fixesOfFailoverLast,
+		"PromotedStandby":        open.asksFirstWhetherTheStandbyWasPromoted,
 		"SeveralStandbys":        open.findsSeveralStandbys,
 		"LogicalConsumer":        open.findsALogicalConsumer,
 		"Archiver":               open.takesNoArchiverForAStandby,
@@ -69,13 +70,21 @@ func apply(t testing.TB, db *testserver.Postgres, f fencelock.Finding) {
 	t.Helper()
 	statements := statementInFix.FindAllString(f.Fix, -1)
 	require.NotEmpty(t, statements, f)
-	require.NotContains(t, f.Fix, "; SELECT", "somebody would paste two statements into one psql -c")
 	for _, s := range statements {
-		if strings.Contains(s, "'") {
-			require.Contains(t, f.Fix, "`"+s+"`", "the command wraps other text, and the server refuses a line break in a value")
-		}
 		db.Exec(s)
 	}
+}
+
+// follow runs the statements of a page's steps as a superuser, and returns their rows. It replaces
+// the page's examples by the given standby, and by the test's role and database.
+func follow(db *testserver.Postgres, standby string, steps ...string) (rows []string) {
+	ours := strings.NewReplacer(`2 ("east", "west")`, `1 ("`+standby+`")`, "app IN DATABASE shop", "fencelock IN DATABASE fencelock")
+	for _, code := range testserver.CodeSpans(strings.Join(steps, "")) {
+		if strings.HasSuffix(code, ";") {
+			rows = append(rows, db.Strings(ours.Replace(code))...)
+		}
+	}
+	return rows
 }
 
 // awaitSetting waits until new sessions have a setting.
@@ -104,9 +113,9 @@ func (open Open) fixesOfPersistenceLast(t *testing.T) {
 	db := testserver.StartPostgres(t)
 	createTables(t, db)
 	requireIntact := addForeignData(t, db)
-	setSystem(t, db, "full_page_writes", "off")
 	for _, setting := range []string{"fsync", "full_page_writes"} {
-		apply(t, db, open.check(t, db.URL()).Require(t, "persistence", warning, setting+" is off"))
+		setSystem(t, db, setting, "off")
+		follow(db, "", testserver.Steps(t, open.check(t, db.URL()).Require(t, "persistence", warning, setting+" is off").Fix)...)
 		awaitSetting(t, db, setting, "on")
 	}
 	// A release does not wait for the disk, so after the crash below, the last slot may be taken again.

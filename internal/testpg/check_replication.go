@@ -31,10 +31,12 @@ func (open Open) fixesOfFailoverLast(t *testing.T) {
 	requireIntact := addForeignData(t, primary)
 	primary.Exec("ALTER DATABASE fencelock SET synchronous_commit = local")
 	f := open.check(t, primary.URL()).Require(t, "failover", warning, "15/main", "every client")
-	require.NotContains(t, f.Fix, "*")
-	apply(t, primary, f)
+	steps := testserver.Steps(t, f.Fix)
+	last := len(steps) - 1
+	follow(primary, "15/main", steps[:last]...)
 	awaitSenders(t, primary, "15/main|sync")
-	apply(t, primary, open.check(t, primary.URL()).Require(t, "failover", warning, "synchronous_commit = local"))
+	f = open.check(t, primary.URL()).Require(t, "failover", warning, "synchronous_commit = local")
+	follow(primary, "15/main", testserver.Steps(t, f.Fix)[last])
 	if testing.Short() {
 		return
 	}
@@ -51,12 +53,30 @@ func (open Open) fixesOfFailoverLast(t *testing.T) {
 	pair.Link.Cut()
 	awaitSenders(t, primary)
 	all = open.check(t, primary.URL())
-	all.Require(t, "failover", failure, "15/main", "hangs")
+	steps = testserver.Steps(t, all.Require(t, "failover", failure, "15/main", "hangs").Fix)
 	all.Require(t, "trial", unknown, "failover")
 
-	setSystem(t, primary, "synchronous_standby_names", "")
+	require.Equal(t, []string{"t"}, follow(pair.Standby, "", steps[0]), "it has not been promoted")
+	pair.Standby.Kill()
+	follow(primary, "", steps[1:]...)
+	awaitSetting(t, primary, "synchronous_standby_names", "")
+	primary.Restart()
+	requireIntact()
 	primary.Exec("SELECT pg_create_physical_replication_slot('absent')")
 	open.check(t, primary.URL()).Require(t, "failover", unknown, "absent")
+}
+
+func (open Open) asksFirstWhetherTheStandbyWasPromoted(t *testing.T) {
+	skipIfShort(t)
+	pair := testserver.PostgresPair(t)
+	createTables(t, pair.Primary)
+	setSystem(t, pair.Primary, "synchronous_standby_names", "walreceiver")
+	pair.WaitSynced()
+	pair.Promote()
+	awaitSenders(t, pair.Primary)
+	f := open.check(t, pair.Primary.URL()).Require(t, "failover", failure, "fix: first find out whether a standby was promoted")
+	require.Equal(t, []string{"f"}, follow(pair.Standby, "", testserver.Steps(t, f.Fix)[0]))
+	open.check(t, pair.Standby.URL()).Require(t, "trial", ok)
 }
 
 func (open Open) findsSeveralStandbys(t *testing.T) {
@@ -69,7 +89,7 @@ func (open Open) findsSeveralStandbys(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { _ = second.Close(t.Context()) }()
 	l := open(t, primary.URL())
-	testlock.Check(t, l).Require(t, "failover", warning, `'FIRST 2 ("second", "walreceiver")'`)
+	testlock.Check(t, l).Require(t, "failover", warning, `("second", "walreceiver")`)
 	setSystem(t, primary, "synchronous_standby_names", `ANY 1 (WalReceiver, "second")`)
 	testlock.Check(t, l).Require(t, "failover", unknown, "2 standbys")
 	setSystem(t, primary, "synchronous_standby_names", "2 (walreceiver, third)")
@@ -104,7 +124,7 @@ func (open Open) findsALogicalConsumer(t *testing.T) {
 	l := open(t, primary.URL())
 	testlock.Check(t, l).Require(t, "failover", unknown, "consumer")
 	primary.Exec("GRANT pg_read_all_stats TO fencelock")
-	apply(t, primary, testlock.Check(t, l).Require(t, "failover", warning, "consumer"))
+	follow(primary, "walreceiver", testserver.Steps(t, testlock.Check(t, l).Require(t, "failover", warning, "consumer").Fix)...)
 	awaitSenders(t, primary, "consumer|async", "walreceiver|sync")
 	testlock.Check(t, l).Require(t, "failover", ok)
 }
@@ -127,10 +147,10 @@ func (open Open) takesNoArchiverForAStandby(t *testing.T) {
 	}
 	l := open(t, primary.URL())
 	archive("barman_receive_wal")
-	testlock.Check(t, l).Require(t, "failover", warning, `'FIRST 1 ("walreceiver")'`, "backup")
+	testlock.Check(t, l).Require(t, "failover", warning, `("walreceiver")`, "backup")
 	archive("archiver")
 	primary.Exec("GRANT pg_read_all_stats TO fencelock")
-	apply(t, primary, testlock.Check(t, l).Require(t, "failover", warning, `'FIRST 1 ("walreceiver")'`))
+	follow(primary, "walreceiver", testserver.Steps(t, testlock.Check(t, l).Require(t, "failover", warning, `("walreceiver")`).Fix)...)
 	awaitSenders(t, primary, "archiver|async", "barman_receive_wal|async", "walreceiver|sync")
 	testlock.Check(t, l).Require(t, "failover", ok)
 }

@@ -1,10 +1,7 @@
 package testserver
 
 import (
-	"os"
-	"path/filepath"
 	"regexp"
-	"runtime"
 	"strings"
 	"testing"
 )
@@ -13,17 +10,12 @@ import (
 // So a test that kills the server shows that the documented settings are enough.
 func StartDurableRedis(tb testing.TB, args ...string) *Redis {
 	tb.Helper()
-	_, file, _, _ := runtime.Caller(0)
-	page, err := os.ReadFile(filepath.Join(filepath.Dir(file), "..", "..", "docs", "redis.md"))
-	if err != nil {
-		tb.Fatalf("testserver: %v", err)
-	}
-	block := regexp.MustCompile("(?s)```conf\n(.*?)```").FindSubmatch(page)
+	block := regexp.MustCompile("(?s)```conf\n(.*?)```").FindStringSubmatch(readPage(tb, "docs/redis.md"))
 	if block == nil {
 		tb.Fatalf("testserver: docs/redis.md has no block of configuration")
 	}
 	var settings []string
-	for line := range strings.Lines(string(block[1])) {
+	for line := range strings.Lines(block[1]) {
 		settings = append(settings, strings.Fields("--"+line)...)
 	}
 	return StartRedis(tb, append(settings, args...)...)
