@@ -156,7 +156,7 @@ func TestPagesShowCommandsThatWork(t *testing.T) {
 				server.Do(append([]string{"CONFIG", "SET"}, strings.Fields(line)...)...)
 			}
 		case "yaml": // the tests of kube and clientgolock/operatortest apply it
-		case "console": // see TestTheCommandsOfThePages in cmd/fencelock, and guide_test.go in examples/prices
+		case "console", "ini": // see TestTheCommandsOfThePages in cmd/fencelock, and guide_test.go in examples/prices
 		case "mermaid": // a diagram
 		case "sql": // the tests of examples/prices and examples/sql apply it
 		case "text":

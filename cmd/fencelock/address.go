@@ -36,6 +36,8 @@ var aliases = map[string]string{
 
 var errNoURL = errors.New("no server was given; set FENCELOCK_ON, or use --on URL")
 
+var errDSN = errors.New("the server is written as in a DSN of Go's MySQL driver, with @tcp(…); write mysql://USER:PASSWORD@HOST:PORT/DB")
+
 var (
 	schemeSyntax = regexp.MustCompile(`^[a-z][a-z0-9+.-]*$`)
 	hostSyntax   = regexp.MustCompile(`^(\[[^\[\]]+\]|[^\[\]:#\s]*)(:\d*)?$`)
@@ -51,7 +53,13 @@ func parse(text string) (address, error) {
 	}
 	scheme, rest, ok := strings.Cut(text, "://")
 	scheme = strings.ToLower(scheme)
-	if !ok || !schemeSyntax.MatchString(scheme) {
+	switch {
+	case ok && schemeSyntax.MatchString(scheme):
+	case strings.TrimLeft(text, quotes) != text:
+		return address{}, errors.New("the URL of the servers begins with a quote that no shell has removed; write it without quotes")
+	case strings.Contains(text, "@tcp("):
+		return address{}, errDSN
+	default:
 		return address{}, errors.New("the URL of the servers does not begin with a scheme and ://; write it like redis://localhost:6379")
 	}
 	var a address
@@ -130,6 +138,8 @@ func (a *address) readAround(rest string, at int) (err error) {
 		case host == "" && a.scheme == "kube": // the pod's own namespace
 		case host == "" && a.scheme != "postgres": // psql also finds the host elsewhere, as in postgres:///db?host=/run
 			return errors.New("it has no host, or a comma too many")
+		case a.scheme == "mysql" && strings.HasPrefix(host, "tcp("):
+			return errDSN
 		case notIP != nil && !hostSyntax.MatchString(host):
 			return errors.New("a host or its port is not valid; write [USER:PASSWORD@]HOST[:PORT], and put the URL in quotes for the shell")
 		}

@@ -32,16 +32,21 @@ func check(ctx context.Context, c *cli.Command, out *output) error {
 	defer b.close(context.Background(), closeWait) //nolint:errcheck // the locks of the trial expire
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
-	findings, err := b.Check(ctx)
-	if err != nil {
-		return refusal(err)
-	}
-	if slices.ContainsFunc(findings, func(f fencelock.Finding) bool { return f.ID == "trial" && f.Level == fencelock.LevelOK }) {
+	findings, incomplete := b.Check(ctx)
+	if trialIs(findings, fencelock.LevelOK) {
 		out.withhold("") // the server has let us in
 	}
 	for _, f := range findings {
 		if _, err := os.Stdout.WriteString(out.finding(f)); err != nil {
 			return failure{exitFile, err}
+		}
+	}
+	if incomplete != nil {
+		return refusal(incomplete)
+	}
+	for _, id := range c.StringSlice("accept") {
+		if !slices.ContainsFunc(findings, func(f fencelock.Finding) bool { return f.ID == id }) {
+			out.warn(fmt.Errorf("--accept %q has no effect, because no finding has that id", id))
 		}
 	}
 	summary, passed := verdict(findings, c.Bool("strict"), c.StringSlice("accept"))
@@ -52,6 +57,11 @@ func check(ctx context.Context, c *cli.Command, out *output) error {
 		return exit(exitUnsafe)
 	}
 	return nil
+}
+
+// trialIs reports whether a finding of the trial has this level.
+func trialIs(findings []fencelock.Finding, level fencelock.Level) bool {
+	return slices.ContainsFunc(findings, func(f fencelock.Finding) bool { return f.ID == "trial" && f.Level == level })
 }
 
 // verdict says whether the findings pass, and sums them up in one line. accept has the ids whose
@@ -72,9 +82,15 @@ func verdict(findings []fencelock.Finding, strict bool, accept []string) (summar
 		}
 	}
 	result := "passed"
-	if len(failed) > 0 {
+	switch noTrial := trialIs(findings, fencelock.LevelUnknown); {
+	case len(failed) > 0:
 		result = "failed because of " + strings.Join(failed, ", ")
-	} else if levels[fencelock.LevelUnknown] > 0 {
+		if noTrial {
+			result += ", and no trial ran"
+		}
+	case noTrial:
+		result = "passed, but no trial ran"
+	case levels[fencelock.LevelUnknown] > 0:
 		result = "passed, but could not verify everything"
 	}
 	warnings := count(levels[fencelock.LevelWarning], "warning")
@@ -119,14 +135,14 @@ func (o *output) finding(f fencelock.Finding) string {
 var unbreakable = regexp.MustCompile("(?:`[^`]*`|[^ ])+")
 
 // wrap breaks a text into printable lines of at most width characters, at blanks where it can. A
-// command in backquotes stays in one line, however long it is, so that it can be pasted.
+// link or a command in backquotes stays in one line, however long, so that it can be pasted.
 func wrap(text string, width int) (lines []string) {
 	for _, word := range unbreakable.FindAllString(oneLine(strings.Join(strings.Fields(text), " ")), -1) {
 		last := len(lines) - 1
 		switch {
 		case last >= 0 && utf8.RuneCountInString(lines[last]+" "+word) <= width:
 			lines[last] += " " + word
-		case strings.Contains(word, "`"):
+		case strings.Contains(word, "`"), strings.HasPrefix(word, "https://"):
 			lines = append(lines, word)
 		default:
 			for part := range slices.Chunk([]rune(word), width) {

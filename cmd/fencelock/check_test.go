@@ -36,7 +36,7 @@ func TestAWarningFailsOnlyAStrictCheck(t *testing.T) {
 	code, stdout, stderr := fence(t, env, "check").wait()
 	require.Zero(t, code, stderr)
 	require.Regexp(t, `^ok       trial        acquired`, stdout)
-	require.Regexp(t, `(?ms)^warning  persistence  .*^ {22}fix: .*appendonly yes`, stdout)
+	require.Regexp(t, `(?ms)^warning  persistence  .*^ {22}fix: .* https://\S+/docs/redis.md#persistence$`, stdout)
 
 	code, findings := checked(t, env, "--strict")
 	require.Equal(t, exitUnsafe, code)
@@ -69,6 +69,41 @@ func TestTheVerdictPointsOutWhatIsUnknown(t *testing.T) {
 	lines := func(level string) int { return strings.Count("\n"+stdout, "\n"+level+" ") }
 	require.Equal(t, fmt.Sprintf("fencelock: check passed, but could not verify everything: 0 failures, 0 warnings, %d unknown, %d ok\n",
 		lines("unknown"), lines("ok")), stderr)
+}
+
+func TestTheVerdictSaysIfNoTrialRan(t *testing.T) {
+	t.Parallel()
+	findings := []fencelock.Finding{{ID: "trial", Level: fencelock.LevelUnknown}, {ID: "read-only", Level: fencelock.LevelWarning}}
+	for strict, want := range map[bool]string{false: "check passed, but no trial ran: ", true: "check failed because of read-only, and no trial ran: "} {
+		summary, passed := verdict(findings, strict, nil)
+		require.Contains(t, summary, want)
+		require.Equal(t, !strict, passed)
+	}
+}
+
+func TestAnIncompleteCheckPrintsItsFindingsAndNoVerdict(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	server := testserver.StartRedis(t)
+	proxy := testserver.NewRedisProxy(t, server.Addr())
+	trial := proxy.Hold(func(request []string) bool { return strings.Contains(fmt.Sprint(request), "fencelock-check/0") })
+	c := fence(t, on("redis://"+proxy.Addr()+"?max_retries=-1"), "check", "--ttl", shortTTL, "--accept", "latency")
+	trial.Wait()
+	server.Kill()
+	trial.Release()
+	code, stdout, stderr := c.wait()
+	require.Equal(t, exitUnreachable, code, stderr)
+	require.Contains(t, stdout, "warning  persistence")
+	require.Regexp(t, `^fencelock: check: .*\n$`, stderr)
+}
+
+func TestAnAcceptedIDThatNoFindingHasIsPointedOut(t *testing.T) {
+	t.Parallel()
+	code, _, stderr := somewhere(t).do("check --accept persistense --accept version")
+	require.Zero(t, code, stderr)
+	require.Regexp(t, `^fencelock: --accept "persistense" .*no finding has that id\nfencelock: check passed`, stderr)
 }
 
 func TestAFailureFailsTheCheck(t *testing.T) {

@@ -13,17 +13,34 @@ import (
 )
 
 // A shell that reads a file with CRLF line ends keeps the carriage return as a part of the last
-// word of each line. Nobody sees that character, so the functions in this file point it out.
+// word of each line. Nobody sees that character, so the functions in this file point it out,
+// along with other characters that get into a name by accident.
 
 const crlfHint = "probably from a file with CRLF line ends"
 
-// warnOfLineEnds warns of each value that has a carriage return or a line feed. It changes none:
-// other processes may already use the name as it is.
-func warnOfLineEnds(c *cli.Command, out *output, operands []string) {
+// quotes are those that stay in a value if no shell reads it, or if an editor has curled them.
+const quotes = `"'‘’“”`
+
+// strayCharacter describes a character that is probably not meant to be in a name, or returns "".
+func strayCharacter(name string) string {
+	switch {
+	case strings.ContainsAny(name, "\r\n"):
+		return "contains a line end, " + crlfHint
+	case oneLine(name) != name:
+		return "contains a character that does not print"
+	case strings.Trim(name, " ") != name:
+		return "begins or ends with a space"
+	case strings.Trim(name, quotes) != name:
+		return "begins or ends with a quote"
+	}
+	return ""
+}
+
+// warnOfStrayCharacters changes no value: other processes may already use the name as it is.
+func warnOfStrayCharacters(c *cli.Command, out *output, operands []string) {
 	warn := func(what, value string) {
-		if strings.ContainsAny(value, "\r\n") {
-			out.warn(fmt.Errorf("%s %q contains a line end, %s; it is used as it is, and differs from %q",
-				what, value, crlfHint, strings.NewReplacer("\r", "", "\n", "").Replace(value)))
+		if stray := strayCharacter(value); stray != "" {
+			out.warn(fmt.Errorf("%s %q %s; it is used as it is, so remove that character unless it belongs to the name", what, value, stray))
 		}
 	}
 	warn("--name", c.String("name"))

@@ -152,7 +152,8 @@ Each finding has a level, an id, what can happen, and the fix:
 Without --json, a last line on the standard error gives the verdict and counts the levels.
 
 The exit code is 0, or 1 after a failure. With --strict, it is also 1 after a warning. It is 69 if
-the server cannot be reached. An unknown never fails the check, so read its fix.
+the check cannot finish; it may then print some findings, but no verdict. An unknown never fails
+the check, so read its fix.
 
 If you have decided to live with a warning, give its id to --accept. The warning is still printed,
 but no longer fails --strict. A failure with that id still fails the check.

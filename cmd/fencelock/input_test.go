@@ -88,6 +88,56 @@ func TestALineEndInANameIsShownAndKept(t *testing.T) {
 	}
 }
 
+func TestANameThatLooksLikeAnotherIsShownAndKept(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	for name, want := range map[string]string{
+		"x ": "a space", " x": "a space", `"x"`: "a quote", "'x": "a quote", "“x”": "a quote",
+		"\ufeffx": "does not print", "a\u00a0b": "does not print", "x\xff": "does not print",
+		"Jörg's nightly job": "^$",
+	} {
+		code, stdout, stderr := p.fence("run", "--name", name, "printenv", "FENCELOCK_NAME").wait()
+		require.Zero(t, code, stderr)
+		require.Equal(t, name+"\n", stdout)
+		require.Regexp(t, want, stderr, "%q", name)
+	}
+}
+
+func TestReleaseSaysIfNothingWasHeld(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	p.do("run --name x --min-hold 1h true")
+	token := p.status().Token.String()
+	code, _, stderr := p.do("release --force --name x")
+	require.Zero(t, code)
+	require.Empty(t, stderr)
+	for _, line := range []string{"release --force --name x", "release --force --name x --token " + token} {
+		code, _, stderr = p.do(line)
+		require.Zero(t, code)
+		require.Contains(t, stderr, `nobody holds "x"`)
+	}
+}
+
+func TestAURLInQuotesAndADSNAreExplained(t *testing.T) {
+	t.Parallel()
+	for url, want := range map[string]string{
+		`"redis://:zqzq@NOBODY"`:         "quote",
+		`'postgres://u:zqzq@NOBODY/db'`:  "quote",
+		"u:zqzq@tcp(NOBODY)/db":          "DSN",
+		"u:zq://zq@tcp(NOBODY)/db":       "DSN",
+		"mysql://u:zqzq@tcp(NOBODY)/db":  "DSN",
+		"mysql://u:zq/zq@tcp(NOBODY)/db": "DSN",
+	} {
+		code, _, stderr := fence(t, on(atNobody(t, url)), "status", "--name", "x").wait()
+		require.Equal(t, exitUsage, code, url)
+		require.Contains(t, stderr, want, url)
+		require.NotContains(t, stderr, "zq")
+	}
+	a, err := parse("mysql://u:a@tcp(b@host/db")
+	require.NoError(t, err, "a password may contain anything")
+	require.Equal(t, []string{"host"}, a.hosts)
+}
+
 func TestAnErrorThatCRLFHasCausedSaysSo(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)

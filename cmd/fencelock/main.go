@@ -116,7 +116,7 @@ func run(args []string) int {
 		return out.report(explainCRLF(err, own...))
 	}
 	c.Before = func(ctx context.Context, c *cli.Command) (context.Context, error) { // --json and --quiet are known now
-		warnOfLineEnds(c, out, ops.ours(c))
+		warnOfStrayCharacters(c, out, ops.ours(c))
 		return ctx, nil
 	}
 	return out.report(app.Run(context.Background(), slices.Concat(args[:2], own)))

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -53,15 +54,35 @@ func onRedis(client goredis.UniversalClient, opts []fencelock.Option) (backend, 
 	return b, err
 }
 
+// skipVerify takes the parameter skip_verify, which older versions of go-redis do not know. If it
+// returns true, the scheme is rediss.
+func (a address) skipVerify() (bool, error) {
+	skip, err := strconv.ParseBool(cmp.Or(a.take("skip_verify"), "false"))
+	switch {
+	case err != nil:
+		return false, errors.New("the parameter skip_verify must be true or false")
+	case skip && a.scheme != "rediss":
+		return false, errors.New("the parameter skip_verify needs TLS; begin the URL with rediss://")
+	}
+	return skip, nil
+}
+
 // redis returns the options of a client for each host.
 func (a address) redis() (all []*goredis.Options, err error) {
 	if err = a.refuseForeignTLS(maps.Keys(a.query)); err != nil {
+		return nil, err
+	}
+	insecure, err := a.skipVerify()
+	if err != nil {
 		return nil, err
 	}
 	for _, host := range a.ports("6379") {
 		o, err := goredis.ParseURL(a.one(a.scheme, host))
 		if err != nil {
 			return nil, err
+		}
+		if insecure {
+			o.TLSConfig.InsecureSkipVerify = true
 		}
 		all = append(all, o)
 	}
@@ -72,6 +93,10 @@ func openCluster(a address, opts []fencelock.Option) (backend, error) {
 	if err := a.refuseForeignTLS(maps.Keys(a.query)); err != nil {
 		return backend{}, err
 	}
+	insecure, err := a.skipVerify()
+	if err != nil {
+		return backend{}, err
+	}
 	hosts := a.ports("6379")
 	for _, h := range hosts[1:] {
 		a.query.Add("addr", h)
@@ -79,6 +104,9 @@ func openCluster(a address, opts []fencelock.Option) (backend, error) {
 	o, err := goredis.ParseClusterURL(a.one(a.scheme, hosts[0]))
 	if err != nil {
 		return backend{}, err
+	}
+	if insecure {
+		o.TLSConfig.InsecureSkipVerify = true
 	}
 	return onRedis(goredis.NewClusterClient(o), opts)
 }
@@ -96,11 +124,14 @@ func openSentinel(a address, opts []fencelock.Option) (backend, error) {
 		o.Username = a.user.Username()
 		o.Password, _ = a.user.Password()
 	}
+	insecure, err := a.skipVerify()
+	if err != nil {
+		return backend{}, err
+	}
 	if a.scheme == "rediss" {
-		o.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+		o.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: insecure}
 	}
 	if db != "" {
-		var err error
 		if o.DB, err = strconv.Atoi(db); err != nil {
 			return backend{}, errors.New("the database after the name of the master must be a number")
 		}

@@ -207,7 +207,7 @@ func TestRetentionSetsHowLongRedisKeepsAName(t *testing.T) {
 	require.InDelta(t, 500*3600, p.server.Do("TTL", p.prefix+"{"+p.prefix+"x}:state:fencelock"), 3600)
 
 	for url, want := range map[string]string{
-		"redis://NOBODY":                         "--retention 1s is too short",
+		"redis://NOBODY":                         "Retention(1s) is too short: the minimum is",
 		"redis+redlock://NOBODY,NOBODY2,NOBODY3": "--retention is only for",
 		"postgres://NOBODY/x":                    "--retention is only for",
 	} {

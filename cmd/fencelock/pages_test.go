@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -39,7 +40,7 @@ func TestTheCommandsOfThePages(t *testing.T) {
 	}
 }
 
-// shown returns all lines that begin with fencelock and a command, perhaps after the time of a cron job.
+// shown returns all lines that begin with fencelock and a command, also in a crontab or a unit.
 func shown(t *testing.T) (commands []string) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)
@@ -49,13 +50,23 @@ func shown(t *testing.T) (commands []string) {
 		require.NoError(t, err)
 		texts += "\n" + string(text)
 	}
-	for _, line := range regexp.MustCompile(`(?m)^(?://)?\s*(?:0 3 \* \* \* )?(fencelock (?:run|status|release|migrate|version|check|list)\b.*)$`).FindAllStringSubmatch(texts, -1) {
+	for _, line := range regexp.MustCompile(`(?m)^(?://)?\s*(?:0 3 \* \* \* |ExecStart=/usr/local/bin/)?(fencelock (?:run|status|release|migrate|version|check|list)\b.*)$`).FindAllStringSubmatch(texts, -1) {
 		if !strings.Contains(line[1], "...") { // a synopsis
 			commands = append(commands, line[1])
 		}
 	}
 	require.Greater(t, len(commands), 6)
 	return commands
+}
+
+func TestAReloadKillsTheProgramsChildrenAsThePageSays(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).fence(append([]string{"run"}, script(`trap : HUP; sh -c 'echo ready; exec sleep 60'; echo $?`)...)...)
+	require.Equal(t, "ready", c.line())
+	c.signal(syscall.SIGHUP)
+	require.Equal(t, "129", c.line())
+	code, _, stderr := c.wait()
+	require.Zero(t, code, stderr)
 }
 
 // scriptOfThePage returns the block of docs/command.md that begins with these words.

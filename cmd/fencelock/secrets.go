@@ -31,7 +31,7 @@ func isSecret(key string) bool { return key != tokenFileKey && secretKey.MatchSt
 // usualKeys are parameters that nobody would take for the rest of a password.
 var usualKeys = []string{
 	"application_name", "connect_timeout", "dbname", "host", "password", "port", "sentinel_password", "sentinel_username",
-	"sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "target_session_attrs", "user",
+	"skip_verify", "sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "target_session_attrs", "user",
 }
 
 // ambiguityOfQuery says whether what follows a password in the query could be a part of it.

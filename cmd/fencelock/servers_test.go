@@ -115,6 +115,6 @@ func testCommands(t *testing.T, kind, on string) {
 		findings := do(0, "check", "--prefix", testserver.Prefix(t))
 		t.Log("\n" + findings)
 		require.Regexp(t, `^ok +trial `, findings)
-		require.NotRegexp(t, "(?m)^[^`\n]{101,}$", findings)
+		require.NotRegexp(t, "(?m)^[^`#\n]{101,}$", findings)
 	}
 }

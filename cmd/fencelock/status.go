@@ -109,6 +109,10 @@ func endHold(ctx context.Context, c *cli.Command, out *output) error {
 		if err != nil {
 			return err
 		}
+		if !s.Held {
+			out.withhold("") // the server has let us in
+			out.warn(fmt.Errorf("nobody holds %q, so there is nothing to release; if you expected a holder, check --name, --prefix and the URL", name))
+		}
 		switch {
 		case token == 0 && !s.Held:
 			return printStatus(os.Stdout, out.json, name, s)

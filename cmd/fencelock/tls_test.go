@@ -121,6 +121,37 @@ func TestRedisGetsTLSAsThePageSays(t *testing.T) {
 	require.Zero(t, code, stderr)
 }
 
+func TestRedisSkipsVerificationOnlyIfTheURLSaysSo(t *testing.T) {
+	t.Parallel()
+	config := newCertificates(t, t.TempDir())
+	config.ClientAuth = tls.NoClientCert
+	host := encrypt(t, config, testserver.SharedRedis(t).Addr())
+	status := func(url string) (code int, stderr string) {
+		code, _, stderr = fence(t, on(url), "status", "--name", "x").wait()
+		return code, stderr
+	}
+	for url, want := range map[string]int{
+		"rediss://" + host + "?skip_verify=true":  0,
+		"rediss://" + host + "?skip_verify=false": exitUnreachable,
+		"rediss://" + host:                        exitUnreachable,
+		"rediss://" + host + "?skip_verify=no":    exitUsage,
+		"redis://" + host + "?skip_verify=true":   exitUsage,
+	} {
+		code, stderr := status(url)
+		require.Equal(t, want, code, "%s: %s", url, stderr)
+	}
+
+	// The server is neither a cluster nor a Sentinel, so we look only at whether a request reaches it.
+	for scheme, path := range map[string]string{"rediss+cluster://": "", "rediss+sentinel://": "/main"} {
+		server := testserver.StartRedis(t)
+		url := scheme + encrypt(t, config, server.Addr()) + path
+		status(url)
+		require.Zero(t, server.Calls("hello"), url)
+		status(url + "?skip_verify=true")
+		require.NotZero(t, server.Calls("hello"), url)
+	}
+}
+
 func TestAPoolerMayIgnoreATLSParameter(t *testing.T) {
 	t.Parallel()
 	db := testserver.SharedPostgres(t).NewDatabase(t)

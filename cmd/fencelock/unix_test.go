@@ -215,7 +215,7 @@ func testShortSessions(t *testing.T, addr string) {
 	require.Contains(t, stderr, "use a TTL of 9s")
 	code, findings := checked(t, env, "--ttl", "30s")
 	require.Equal(t, exitUnsafe, code)
-	findings.Require(t, "session", fencelock.LevelFailure, "use a TTL of 9s")
+	findings.Require(t, "session", fencelock.LevelFailure, "set the TTL to 9s")
 }
 
 // The time that the lock is kept has nothing to do with a lock that we did not get.
