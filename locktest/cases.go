@@ -33,6 +33,9 @@ func hasTime(Backend) bool { return !testing.Short() }
 // holdsContests is false with -short, because a contest between processes needs the whole machine.
 func holdsContests(b Backend) bool { return isFair(b) && !testing.Short() }
 
+// renewsBatches is false if each lock has its own session, and with -short.
+func renewsBatches(b Backend) bool { return !b.Session && hasTime(b) }
+
 // group is a set of cases that may run at the same time.
 type group struct {
 	cases []testCase
@@ -65,6 +68,7 @@ var waitingCases = []testCase{
 	{name: "MinHoldOutlastsTTLAndWaiters", run: minHoldOutlastsTTLAndWaiters, scope: ScopeDriver},
 	{name: "LateReleaseWithMinHold", run: lateReleaseWithMinHold, scope: ScopeDriver},
 	{name: "LockSurvivesShortOutage", run: lockSurvivesShortOutage, scope: ScopeDriver},
+	{name: "SharedRenewalKeepsLongerTTLs", run: sharedRenewalKeepsLongerTTLs, scope: ScopeDriver},
 	{name: "ReacquiredLockIsRenewed", run: reacquiredLockIsRenewed, scope: ScopeDriver},
 	{name: "LockOutlivesAcquireContext", run: lockOutlivesAcquireContext, scope: ScopeCore},
 	{name: "LossReportedInTimeAfterSlowRenewal", run: lossReportedInTimeAfterSlowRenewal, scope: ScopeDriver},
@@ -82,6 +86,8 @@ var waitingCases = []testCase{
 	{name: "LateReleaseKeepsNextHolder", run: lateReleaseKeepsNextHolder, scope: ScopeDriver},
 	{name: "LateReleaseWithShared", run: lateReleaseWithShared, scope: ScopeDriver},
 	{name: "RepeatedReleaseKeepsNextHolder", run: repeatedReleaseKeepsNextHolder, scope: ScopeDriver},
+	{name: "LockOutlastsDeadWaiter", run: lockOutlastsDeadWaiter, scope: ScopeDriver},
+	{name: "MinHoldOutlastsCancelledWaiter", run: minHoldOutlastsCancelledWaiter, scope: ScopeDriver},
 	{name: "WaitersTakeTurnsAfterExpiry", run: waitersTakeTurnsAfterExpiry, scope: ScopeDriver},
 	{name: "SharedLossReportedInTime", run: sharedLossReportedInTime, scope: ScopeDriver},
 	{name: "BreakEndsOnlyOneLease", run: breakEndsOnlyOneLease, scope: ScopeDriver},
@@ -133,6 +139,7 @@ var waitingCases = []testCase{
 	{name: "SharedLocksExpireOneByOne", run: sharedLocksExpireOneByOne, scope: ScopeDriver},
 	{name: "DeadWaiterKeepsNobodyOut", run: deadWaiterKeepsNobodyOut, scope: ScopeDriver},
 	{name: "BreakEndsAllSharedLocks", run: breakEndsAllSharedLocks, scope: ScopeDriver},
+	{name: "SharedRenewalDoesNotUndoBreak", run: sharedRenewalDoesNotUndoBreak, scope: ScopeDriver},
 	{name: "SharedTokenSatisfiesEqualMinToken", run: sharedTokenSatisfiesEqualMinToken, scope: ScopeDriver},
 	{name: "ListYieldsHeldLocks", run: listYieldsHeldLocks, scope: ScopeDriver},
 	{name: "ListTakesPrefixLiterally", run: listTakesPrefixLiterally, scope: ScopeDriver},
@@ -164,6 +171,7 @@ var soleCases = []testCase{
 	{name: "ShortLocksNeedNoRequestForHolder", run: shortLocksNeedNoRequestForHolder, scope: ScopeDriver},
 	{name: "ProcessKeepsPlaceInQueue", run: processKeepsPlaceInQueue, scope: ScopeDriver, applies: queues},
 	{name: "ManyNamesAtOnce", run: manyNamesAtOnce, scope: ScopeDriver},
+	{name: "ManyLocksAreRenewed", run: manyLocksAreRenewed, scope: ScopeDriver, applies: renewsBatches},
 	{name: "FairWithPasses", run: fairWithPasses, scope: ScopeDriver, applies: holdsContests, realTime: true},
 	{name: "FairWithoutPasses", run: fairWithoutPasses, scope: ScopeDriver, applies: holdsContests, realTime: true},
 	{name: "SharedLocksLeaveNoGoroutines", run: sharedLocksLeaveNoGoroutines, scope: ScopeDriver},

@@ -1,6 +1,7 @@
 package locktest
 
 import (
+	"context"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -41,6 +42,75 @@ func minHoldOutlastsTTLAndWaiters(t *tester) {
 		t.repeatIfStalled()
 		t.Errorf("with MinHold(%v) and TTL(%v), a waiter got the lock %v too early", hold, t.backend.TTL, left)
 	}
+}
+
+// A waiter that gives up removes only its own place in the queue.
+func minHoldOutlastsCancelledWaiter(t *tester) {
+	t.requireMinHold()
+	const hold = 1500 * time.Millisecond
+	l, waiter, other, name := t.newLocker(), t.newLocker(), t.newLocker(), t.newName()
+	t.release(t.acquire(waiter, name)) // the first use may be slow
+	start := time.Now()
+	lock := t.acquire(l, name, fencelock.MinHold(hold))
+	stopWaiting := t.enqueue(waiter, name)
+	t.letWaitersArrive(other, name, 1)
+	t.release(lock)
+	stopWaiting()
+	t.checkFree(other, name)
+	if took := time.Since(start); took < hold {
+		t.Errorf("after a waiter had given up, a lock with MinHold(%v) was free after %v", hold, took)
+	}
+}
+
+// When the place of a dead waiter expires, the waiter behind it still has to wait for the holder.
+func lockOutlastsDeadWaiter(t *tester) {
+	dead, link := t.newLockerWithLink(t.shortTTL())
+	l, waiter, other, name := t.newLocker(), t.newLocker(), t.newLocker(), t.newName()
+	lock := t.acquire(l, name)
+	stopWaiting := t.enqueue(dead, name)
+	t.letWaitersArrive(other, name, 1)
+	next := acquireInBackground(t.withTimeout(2*t.backend.TTL+longWait), waiter, name)
+	t.letWaitersArrive(other, name, 2)
+	link.Cut()
+	t.checkStaysHeld(lock, t.backend.TTL*5/4)
+	t.checkHeld(other, name) // a server may notice the expiry only at the next request
+	select {
+	case got := <-next:
+		t.Fatalf("the Acquire behind a dead waiter returned %v while the lock was held", got.err)
+	case <-time.After(100 * time.Millisecond):
+	}
+	link.Heal()
+	stopWaiting()
+	t.release(lock)
+	got := <-next
+	if got.err != nil {
+		t.Fatal(got.err)
+	}
+	t.release(got.lock)
+	t.checkBlocksNobody(dead, name)
+}
+
+// enqueue lets l wait for name until stop is called. If l has got the lock, stop releases it.
+func (t *tester) enqueue(l Locker, name string) (stop func()) {
+	ctx, cancel := context.WithCancel(t.withoutDeadline())
+	result := acquireInBackground(ctx, l, name)
+	return func() {
+		cancel()
+		if got := <-result; got.err == nil {
+			_ = releaseAndWait(got.lock) // its TTL may be short
+		}
+	}
+}
+
+// letWaitersArrive waits until the server has n waiters for name. If the backend cannot count them,
+// it allows them a time that is usually enough.
+func (t *tester) letWaitersArrive(l Locker, name string, n int) {
+	t.Helper()
+	if _, ok := l.(fencelock.Inspector); ok && t.backend.Queues && t.status(l, name).Waiters >= 0 {
+		t.waitForWaiters(l, name, n)
+		return
+	}
+	<-time.After(300 * time.Millisecond)
 }
 
 func minHoldKeepsSharedLocksOut(t *tester) {

@@ -247,6 +247,18 @@ func losingOneLockKeepsOthers(t *tester) {
 	}
 }
 
+// A backend that renews its locks in batches leaves none out. There are so many locks that three
+// renewals of a hundred each cannot cover them within a TTL.
+func manyLocksAreRenewed(t *tester) {
+	ttl := min(4*t.backend.TTL, longTTL) // a batch takes longer than one request
+	l, other, names := t.newLocker(t.ttl(ttl)), t.newLocker(), t.newNames(320)
+	locks := t.acquireAll(l, names)
+	t.checkStaysHeld(locks[names[0]], ttl*5/4)
+	for _, lock := range locks {
+		t.checkHeldAndRelease(other, lock)
+	}
+}
+
 // If the server does not answer the renewal of one lock, the others are still renewed
 // (redisson#5697).
 func stuckRenewalDoesNotDelayOthers(t *tester) {

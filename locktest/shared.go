@@ -230,6 +230,36 @@ func breakEndsAllSharedLocks(t *tester) {
 	t.checkFree(t.newLocker(), name)
 }
 
+// The renewal of a shared lock with a short TTL does not shorten the TTL of the other holders.
+func sharedRenewalKeepsLongerTTLs(t *tester) {
+	t.requireShared()
+	l, link := t.newLockerWithLink(t.shortTTL())
+	other, writer, name := t.newLocker(), t.newLocker(), t.newName()
+	long, short := t.share(other, name), t.share(l, name)
+	t.checkStaysHeld(short, short.Valid()) // so it has been renewed
+	link.Cut()
+	t.checkStaysHeld(long, t.backend.TTL*5/4)
+	t.checkHeld(writer, name)
+	t.release(long)
+	link.Heal()
+	t.checkBlocksNobody(l, name)
+}
+
+// A renewal does not bring a shared lock back after Break, even if nobody has taken the name since.
+func sharedRenewalDoesNotUndoBreak(t *tester) {
+	t.requireShared()
+	l, other, name := t.newLocker(t.shortTTL()), t.newLocker(), t.newName()
+	lock := t.share(l, name)
+	t.breakLock(other, name, lock.Token())
+	_ = t.waitForLoss(lock, t.backend.TTL+shortWait) // checks the error
+	next, err := other.TryAcquire(t.withTimeout(longWait), name)
+	if err != nil {
+		t.Fatalf("TryAcquire after Break of a shared lock: %v", err)
+	}
+	t.checkTokens(lock, next, false)
+	t.release(next)
+}
+
 // If the storage has seen the present shared token, that token is still good: those who
 // ask for it with MinToken must not shut the others out.
 func sharedTokenSatisfiesEqualMinToken(t *tester) {

@@ -2,6 +2,7 @@ package mem
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -88,6 +89,53 @@ var combinationMutants = []mutant{
 	{"the queue admits a writer beside the reader before it", "ExclusiveWaiterWaitsForSharedOne", func(m *mutantDriver, d *driver) {
 		m.queue = d.queueThatAdmitsNext(func(r lease.Request, _ *record) bool { return r.Shared })
 	}},
+	{"when a dead waiter expires, the next one gets the held lock", "LockOutlastsDeadWaiter", func(m *mutantDriver, d *driver) {
+		m.queue = func(ctx context.Context, r lease.Request) (lease.Grant, error) {
+			g, err := d.Queue(ctx, r)
+			if errors.Is(err, errDisconnected) {
+				time.AfterFunc(r.TTL, func() { d.changeRecord(r.Key, d.admitNextLocked) })
+			}
+			return g, err
+		}
+	}},
+	{"a waiter that leaves ends MinHold", "MinHoldOutlastsCancelledWaiter", func(m *mutantDriver, d *driver) {
+		m.undo = func(ctx context.Context, r lease.Request) error {
+			return runOnServer(ctx, d, func(now time.Time) {
+				rec := d.server.recordLocked(r.Key, now)
+				waited := rec.findWaiterLocked(r.Attempt) >= 0
+				_ = d.server.endAttemptLocked(r, 0, now)
+				if waited && rec.holderLocked(nobody) != nil {
+					rec.holders = nil
+					d.server.updateLocked(rec, now)
+				}
+			})
+		}
+	}},
+	{"a reader's renewal shortens the TTL of other readers", "SharedRenewalKeepsLongerTTLs", func(m *mutantDriver, d *driver) {
+		m.beforeRenewal(d, func(r lease.Request, rec *record, now time.Time) {
+			for i, h := range rec.holders {
+				if rec.holderLocked(r.Attempt) != nil && h.expires.Sub(now) > r.TTL {
+					rec.holders[i].expires = now.Add(r.TTL)
+				}
+			}
+		})
+	}},
+	{"a reader's renewal brings a broken lock back", "SharedRenewalDoesNotUndoBreak", func(m *mutantDriver, d *driver) {
+		m.beforeRenewal(d, func(r lease.Request, rec *record, now time.Time) {
+			if r.Shared && len(rec.holders) == 0 {
+				rec.holders = []holder{{r.Attempt, r.Holder, now.Add(r.TTL)}}
+			}
+		})
+	}},
+	{"a batch renews only its first 100 locks", "ManyLocksAreRenewed", func(m *mutantDriver, d *driver) {
+		m.renew = func(ctx context.Context, rs []lease.Request, gs []lease.Grant, errs []error) {
+			n := min(len(rs), 100)
+			d.Renew(ctx, rs[:n], gs[:n], errs[:n])
+			for i := n; i < len(rs); i++ {
+				gs[i].Since, errs[i] = gs[0].Since, errs[0]
+			}
+		}
+	}},
 	{"a goroutine leaks for each shared lock", "SharedLocksLeaveNoGoroutines", func(m *mutantDriver, d *driver) {
 		m.release = func(ctx context.Context, r lease.Request, g lease.Grant) error {
 			if r.Shared {
@@ -132,15 +180,35 @@ func (d *driver) queueThatAdmitsNext(when faultCondition) acquireMethod {
 	return func(ctx context.Context, r lease.Request) (lease.Grant, error) {
 		g, err := d.Queue(ctx, r)
 		d.changeRecord(r.Key, func(rec *record, now time.Time) {
-			if err == nil && len(rec.queue) > 0 && when(r, rec) {
-				next := rec.queue[0]
-				rec.queue = rec.queue[1:]
-				grant, refusal := rec.grantLocked(next.Request, now)
-				grant.Since = next.sent
-				d.server.replyLocked(func() { next.reply(grant, refusal) })
+			if err == nil && when(r, rec) {
+				d.admitNextLocked(rec, now)
 			}
 		})
 		return g, err
+	}
+}
+
+// admitNextLocked grants the lock to the first waiter, even if it is held.
+func (d *driver) admitNextLocked(rec *record, now time.Time) {
+	if len(rec.queue) == 0 {
+		return
+	}
+	next := rec.queue[0]
+	rec.queue = rec.queue[1:]
+	grant, refusal := rec.grantLocked(next.Request, now)
+	grant.Since = next.sent
+	d.server.replyLocked(func() { next.reply(grant, refusal) })
+}
+
+// beforeRenewal makes the server change the record of each lock that it is about to renew.
+func (m *mutantDriver) beforeRenewal(d *driver, change func(lease.Request, *record, time.Time)) {
+	m.renew = func(ctx context.Context, rs []lease.Request, gs []lease.Grant, errs []error) {
+		_ = runOnServer(ctx, d, func(now time.Time) {
+			for _, r := range rs {
+				change(r, d.server.recordLocked(r.Key, now), now)
+			}
+		})
+		d.Renew(ctx, rs, gs, errs)
 	}
 }
 
