@@ -12,7 +12,7 @@ import (
 )
 
 // The store is as bad as it may be: it rounds its times, and the server that reads is a second
-// behind the one that writes.
+// behind the one that writes. The first run is also late, because its name is new.
 func TestJobWithMinHoldRunsEveryPeriod(t *testing.T) {
 	behind := func(s *cas.Snapshot) { s.Now = s.Now.Add(-time.Second) }
 	for kind, opts := range map[string][]fencelock.Option{"default": nil, "LocalExpiry": {cas.LocalExpiry()}} {
@@ -22,7 +22,7 @@ func TestJobWithMinHoldRunsEveryPeriod(t *testing.T) {
 					store := &link{Store: &client{Store: newServer(), onGet: behind}}
 					store.Delay(100 * time.Millisecond)
 					time.Sleep(phase)
-					testcas.RunEveryPeriod(t, time.Minute+phase, func() *cas.Locker { return open(t, store, opts...) })
+					testcas.RunEveryPeriod(t, name, time.Minute+phase, func() *cas.Locker { return open(t, store, opts...) })
 				})
 			}
 		})

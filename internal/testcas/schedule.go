@@ -14,9 +14,9 @@ import (
 // MinHoldGap is how far below the period of a job the documentation tells users to keep MinHold.
 const MinHoldGap = 7 * time.Second
 
-// RunEveryPeriod checks that a job with Wait(0) and MinHold skips none of three runs, from the
-// first use of its name on. Each run has a new Locker, as a process that cron starts does.
-func RunEveryPeriod(t *testing.T, period time.Duration, open func() *cas.Locker) {
+// RunEveryPeriod checks that a job with Wait(0) and MinHold skips none of three runs. Each run has
+// a new Locker, as a process that cron starts does.
+func RunEveryPeriod(t *testing.T, name string, period time.Duration, open func() *cas.Locker) {
 	job := func(context.Context, fencelock.Token) error { return nil }
 	ticker := time.NewTicker(period)
 	defer ticker.Stop()
@@ -25,7 +25,7 @@ func RunEveryPeriod(t *testing.T, period time.Duration, open func() *cas.Locker)
 			<-ticker.C
 		}
 		l := open()
-		err := fencelock.WithLock(t.Context(), l, t.Name(), job, fencelock.Wait(0), fencelock.MinHold(period-MinHoldGap))
+		err := fencelock.WithLock(t.Context(), l, name, job, fencelock.Wait(0), fencelock.MinHold(period-MinHoldGap))
 		require.NoError(t, err, "run %d", run+1)
 		require.NoError(t, l.Close(t.Context()))
 	}
