@@ -42,6 +42,10 @@ func Wait(max time.Duration) Option {
 // backend has to be polled. The default is 5 ms to 250 ms. The pauses double from min to max and
 // are randomised. A pause never lasts longer than the holder can keep the lock without renewing it.
 // A value below a microsecond lacks its unit, and counts as a millisecond.
+//
+// SQL leases use only the option of their Locker, and derive their pauses from their place in the
+// queue. Unless the server notifies them, the pauses there range from a quarter of min to 50 ms, or
+// to min if that is longer. By default, a process that waits for long polls about 27 times a second.
 func Backoff(min, max time.Duration) Option {
 	return func(s *option.Set) { s.BackoffMin, s.BackoffMax = min, max; s.Give(option.Backoff) }
 }

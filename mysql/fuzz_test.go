@@ -16,7 +16,7 @@ func FuzzStatements(f *testing.F) {
 	t := tables{"`l`", "`r`", "`f`"}
 	f.Fuzz(func(tt *testing.T, name, attempt string, token int64, n int) {
 		v := values{key: sqlkit.KeyOf(name), name: name, attempt: attempt, locker: attempt, queueID: attempt, holder: name, n: n}
-		for _, s := range []statement{takeSQL, enqueueSQL, readSQL, renewSQL, releaseSQL, keepSQL, cancelSQL, counterSQL, issueSQL, swapZeroSQL, enterSQL, claimSQL} {
+		for _, s := range []statement{takeSQL, enqueueSQL, readSQL, renewSQL, releaseSQL, keepSQL, cancelSQL, counterSQL, issueSQL, swapZeroSQL, enterSQL, claimSQL, enqueueIfIdleSQL, cancelIfIdleSQL} {
 			text := t.text(s, v)
 			for i, quoted := range strings.Split(text, "'") {
 				if i%2 == 1 && strings.ContainsAny(quoted, "\\?$") {

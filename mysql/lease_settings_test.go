@@ -165,6 +165,6 @@ func TestACancelledAttemptIsUndoneInOneRequest(t *testing.T) {
 	_, err := l.Acquire(ctx, "n")
 	require.ErrorIs(t, err, context.Canceled)
 	require.NoError(t, l.Close(long(t)))
-	require.Equal(t, []string{"INSERT"}, undoing)
+	require.Equal(t, []string{"UPDATE"}, undoing)
 	require.Empty(t, s.Strings("SELECT 1 FROM fencelock_locks WHERE owner IS NOT NULL"))
 }

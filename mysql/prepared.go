@@ -19,17 +19,22 @@ type stmts struct {
 // run runs a prepared statement, or its text if it cannot be prepared.
 func (d *leases) run(ctx context.Context, s statement, v values) (res result, err error) {
 	err = d.pool.run(ctx, func(q querier) error {
-		// database/sql cannot run a statement of the pool on a given connection. cancelSQL is rare, and
-		// often runs on a new connection, where preparing would delay it while the lock stays taken.
-		if q == d.db && s != cancelSQL {
-			if res, err = d.runPrepared(ctx, s, v); !unprepared(err) && !errors.Is(err, errNotPrepared) {
-				return err
-			}
-		}
-		res, err = exec(ctx, q, d.text(s, v))
+		res, err = d.runOn(ctx, q, s, v)
 		return err
 	})
 	return res, err
+}
+
+// runOn is one try of run.
+func (d *leases) runOn(ctx context.Context, q querier, s statement, v values) (result, error) {
+	// database/sql cannot run a statement of the pool on a given connection. A cancellation is rare,
+	// and often runs on a new connection, where preparing would delay it while the lock stays taken.
+	if q == d.db && s != cancelSQL && s != cancelIfIdleSQL {
+		if res, err := d.runPrepared(ctx, s, v); !unprepared(err) && !errors.Is(err, errNotPrepared) {
+			return res, err
+		}
+	}
+	return exec(ctx, q, d.text(s, v))
 }
 
 var errNotPrepared = errors.New("the statement is not prepared")

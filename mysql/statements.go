@@ -28,6 +28,7 @@ import (
 //	$token $strict        the token that is presented to a fence, and whether it may write only once
 //	$admissions           of a fence, as the transaction has read them
 //	$bits $reserve        lease.TokenBits and sqllease.Reserve
+//	$queuesize            sqllease.QueueSize
 //	$week $batch          of Prune
 //	$limit                a number of rows
 //	$label                the beginning of the column name
@@ -177,6 +178,8 @@ func (f *filler) put(name string) {
 		f.constant(lease.TokenBits)
 	case "reserve":
 		f.constant(sqllease.Reserve.Microseconds())
+	case "queuesize":
+		f.constant(sqllease.QueueSize)
 	case "week":
 		f.constant(week)
 	case "batch":

@@ -14,11 +14,16 @@
 //
 //	release ──► the lock is reserved for the first in the queue ──► it takes the lock, and leaves the queue
 //	               │
-//	               └── it does not come within 100 ms ──► anybody may take the lock
+//	               └── it does not come within 100 ms ──► the second may take the lock,
+//	                                                      and each further one 5 ms later
 //
 // An attempt from the queue that takes the lock out of turn removes all before it, because they have probably died. An attempt
 // that is not in the queue removes only the first. If one of those is alive, it notices that and queues again. So waiting processes are served in order, one at a time, and those that have
 // died delay the others only once.
+//
+// The server enforces only the 100 ms. The further delay is up to the waiters, and keeps a slow
+// server from getting a Take from all of them at once. The queue has room for [QueueSize] attempts.
+// Others wait outside, in no order, and only read the row until there is room.
 //
 // A release could also make the first in the queue the holder, which would save it a statement. On PostgreSQL, twenty processes
 // that compete for one lock all the time would then get it about 1.6 times as often. There are two reasons against it:

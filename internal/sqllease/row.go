@@ -94,3 +94,26 @@ func (r Row) RefusedFor(attempt string) time.Duration {
 	}
 	return Reserve - ended + time.Microsecond
 }
+
+// QueueSize is how many attempts the queue has room for. It is part of the stored format.
+const QueueSize = 64
+
+// rank is the attempt's place in the queue. If it has none, it comes after all who have.
+func (r Row) rank() int {
+	if r.Place == 0 {
+		return r.Waiters + 1
+	}
+	return r.Place
+}
+
+// stagger is how much longer a waiter holds off than the one before it.
+const stagger = 5 * time.Millisecond
+
+// holdOff is RefusedFor, but longer for those behind the second place. The first may be late only
+// because the server is busy. If all others then sent a Take at once, it would get busier still.
+func (r Row) holdOff(attempt string) time.Duration {
+	if r.Left > 0 || r.rank() <= 2 {
+		return r.RefusedFor(attempt)
+	}
+	return max(0, Reserve+stagger*time.Duration(r.rank()-2)+r.Left)
+}

@@ -1,0 +1,83 @@
+package mysql_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	driver "github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/mysql"
+)
+
+// enterAndLeave makes a waiter, whose statements pass through h, enter the queue of a lock and give
+// up. It calls step when the waiter is about to do each of the two.
+func enterAndLeave(t *testing.T, s *testserver.MySQL, h hook, step func(goOn func())) {
+	holder := open(t, mysql.NewLease, dial(t, s.DSN()))
+	acquire(t, holder, "n")
+	awaitWaiters := func(n int) {
+		eventually(t, func() bool {
+			status, err := holder.Status(long(t), "n")
+			return err == nil && status.Waiters == n
+		}, "the queue changes")
+	}
+	db, watched := spyOn(t, s.DSN())
+	waiter := open(t, mysql.NewLease, db)
+	_, err := waiter.TryAcquire(long(t), "n") // after a refusal, Acquire begins with the queue
+	require.Error(t, err)
+	watched.set(h)
+
+	ctx, giveUp := context.WithCancel(long(t))
+	defer giveUp()
+	result := make(chan error, 1)
+	step(func() {
+		go func() {
+			_, failure := waiter.Acquire(ctx, "n")
+			result <- failure
+		}()
+	})
+	awaitWaiters(1)
+	step(giveUp)
+	awaitWaiters(0)
+	require.ErrorIs(t, <-result, context.Canceled)
+}
+
+func TestWaitersBackOffFromALockedRow(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	var refusals atomic.Int64
+	count := func(_ *spyConn, _ string, send func() error) error {
+		err := send()
+		if e, ok := errors.AsType[*driver.MySQLError](err); ok && (e.Number == 1205 || e.Number == 3572) {
+			refusals.Add(1)
+		}
+		return err
+	}
+	enterAndLeave(t, s, count, func(goOn func()) {
+		tx := begin(t, dial(t, s.DSN()))
+		_, err := tx.Exec("SELECT 1 FROM fencelock_locks FOR UPDATE")
+		require.NoError(t, err)
+		refusals.Store(0)
+		goOn()
+		eventually(t, func() bool { return refusals.Load() >= 2 }, "the statement fails, and is repeated")
+		require.NoError(t, tx.Rollback())
+	})
+}
+
+func TestWaitersDoNotStarveIfTheRowIsNeverIdle(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	neverIdle := func(_ *spyConn, text string, send func() error) error {
+		if strings.Contains(text, "NOWAIT") {
+			return &driver.MySQLError{Number: 3572, Message: "injected"}
+		}
+		return send()
+	}
+	enterAndLeave(t, database(t), neverIdle, func(goOn func()) { goOn() })
+}
