@@ -101,9 +101,9 @@ func TestAnIncompleteCheckPrintsItsFindingsAndNoVerdict(t *testing.T) {
 
 func TestAnAcceptedIDThatNoFindingHasIsPointedOut(t *testing.T) {
 	t.Parallel()
-	code, _, stderr := somewhere(t).do("check --accept persistense --accept version")
+	code, _, stderr := somewhere(t).do("check --accept durability --accept version")
 	require.Zero(t, code, stderr)
-	require.Regexp(t, `^fencelock: --accept "persistense" .*no finding has that id\nfencelock: check passed`, stderr)
+	require.Regexp(t, `^fencelock: --accept "durability" .*no finding has that id\nfencelock: check passed`, stderr)
 }
 
 func TestAFailureFailsTheCheck(t *testing.T) {
