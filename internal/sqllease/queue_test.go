@@ -1,7 +1,9 @@
 package sqllease
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +19,7 @@ type line struct {
 	openTable
 	ahead      int
 	hold       time.Duration // until the holder releases the lock
+	backoffMin time.Duration // 0 means the default
 	backoffMax time.Duration // 0 means the default
 	breaks     bool          // the first Take is repeated on another connection
 
@@ -56,7 +59,10 @@ func (l *line) Take(_ context.Context, a Attempt) (lease.Grant, bool, error) {
 func (l *line) wait(t *testing.T) (g lease.Grant, unused time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		l.released = time.Now().Add(l.hold)
-		set := option.Set{BackoffMin: 5 * time.Millisecond, BackoffMax: max(l.backoffMax, 250*time.Millisecond)}
+		set := option.Set{
+			BackoffMin: cmp.Or(l.backoffMin, 5*time.Millisecond),
+			BackoffMax: cmp.Or(l.backoffMax, 250*time.Millisecond),
+		}
 		var err error
 		g, err = New(l, nil, set).Queue(t.Context(), lease.Request{
 			Key: "k", Attempt: nobody, TTL: time.Minute, Refused: func(time.Duration) {}, HeldBy: func(string) {},
@@ -107,6 +113,16 @@ func TestAfterAShortTurnTheFirstTakesWithoutReading(t *testing.T) {
 	l := &line{hold: 5 * time.Millisecond}
 	l.wait(t)
 	require.Zero(t, l.reads)
+}
+
+func TestALongBackoffAppliesUntilTheLeaseWouldExpire(t *testing.T) {
+	for _, pause := range []time.Duration{60 * time.Millisecond, math.MaxInt64} {
+		l := &line{hold: time.Second, backoffMin: pause, backoffMax: pause}
+		_, unused := l.wait(t)
+		require.Equal(t, 1, l.takes, pause)
+		require.LessOrEqual(t, l.reads, 1+int(time.Second/(pause/2)), pause)
+		require.Less(t, unused, time.Minute, pause)
+	}
 }
 
 func TestAGrantKnowsOfARepeatedTakeThatWasRefused(t *testing.T) {
