@@ -10,6 +10,7 @@ import (
 	driver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mysql"
 )
@@ -80,4 +81,19 @@ func TestWaitersDoNotStarveIfTheRowIsNeverIdle(t *testing.T) {
 		return send()
 	}
 	enterAndLeave(t, database(t), neverIdle, func(goOn func()) { goOn() })
+}
+
+func TestBreakDoesNotBackOff(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	lock := acquire(t, open(t, mysql.NewLease, dial(t, s.DSN())), "n")
+	db, watched := spyOn(t, s.DSN())
+	watched.set(func(c *spyConn, text string, send func() error) error {
+		if strings.Contains(text, "NOWAIT") {
+			return refuse(c, text, send)
+		}
+		return send()
+	})
+	require.NoError(t, open(t, mysql.NewLease, db).Break(long(t), "n", lock.Token()))
+	require.ErrorIs(t, lock.Release(long(t)), fencelock.ErrLost)
 }

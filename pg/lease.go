@@ -11,10 +11,10 @@ import (
 // NewLease returns a Locker whose locks are rows that expire. To acquire or to release a lock takes one statement through
 // the pool. A lock that is held keeps no connection.
 //
-// Waiting processes are served in order. The first one is notified when the lock is released. For that, a Locker opens one
-// connection outside the pool when somebody waits, and keeps it until the Locker is idle. Behind a
-// pooler such as PgBouncer in transaction mode there are no notifications, and waiting processes
-// ask for the lock at intervals of up to 50 ms.
+// The first 64 waiting processes are served in order. The first one is notified when the lock is
+// released. For that, a Locker opens one connection outside the pool when somebody waits, and keeps
+// it until the Locker is idle. Behind a pooler such as PgBouncer in transaction mode there are no
+// notifications, and these processes ask for the lock at intervals of up to 50 ms.
 //
 // If the server crashes or fails over right after a release, the lock may count as held until its TTL has passed. If the
 // server's clock is set back, the lease of a dead holder ends one TTL after somebody first asks for it. A connection

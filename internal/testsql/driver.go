@@ -61,6 +61,7 @@ func RunDrivers(t *testing.T, d Drivers) {
 	for name, test := range map[string]func(*testing.T, Leases){
 		"ReplayAfterAnotherHasIssuedTokens":       replayAfterAnotherHasIssuedTokens,
 		"ARepeatedReleaseIsNoLoss":                aRepeatedReleaseIsNoLoss,
+		"TheQueueHasTheSizeThatWaitersExpect":     theQueueHasTheSizeThatWaitersExpect,
 		"TheServerAndTheRulesAgree":               theServerAndTheRulesAgree,
 		"AClockThatIsSetBackDoesNotProlongALease": aClockThatIsSetBackDoesNotProlongALease,
 	} {
@@ -153,6 +154,22 @@ func theServerAndTheRulesAgree(t *testing.T, l Leases) {
 				}
 			}
 		}
+	}
+}
+
+func theQueueHasTheSizeThatWaitersExpect(t *testing.T, l Leases) {
+	l.take(t, request(t))
+	queue := make([]string, sqllease.QueueSize-1)
+	for i := range queue {
+		queue[i] = request(t).Attempt
+	}
+	l.SetRow(request(t).Attempt, time.Minute, queue)
+	for _, place := range []int{sqllease.QueueSize, 0} {
+		r := request(t)
+		row, err := l.Table.Enqueue(testlock.Long(t), sqllease.Attempt{Request: r, QueueID: r.Attempt})
+		require.NoError(t, err)
+		require.Equal(t, place, row.Place)
+		require.Equal(t, sqllease.QueueSize, row.Waiters)
 	}
 }
 

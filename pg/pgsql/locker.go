@@ -22,7 +22,8 @@ type Locker struct {
 
 // NewLease returns a Locker whose locks are rows that expire. To acquire or to release a lock takes
 // one statement, and acquiring takes one more without [Schema]. A lock that is held keeps no
-// connection. Waiting processes are served in order, and poll at intervals of up to 50 ms.
+// connection. The first 64 waiting processes are served in order, and poll at intervals of up to
+// 50 ms.
 //
 // NewLease sends nothing, so missing tables are only reported when the Locker is used. A pool with
 // SetMaxOpenConns(1) is refused.
