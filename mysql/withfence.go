@@ -70,12 +70,21 @@ func IdleTimeout(d time.Duration) fencelock.Option {
 // returns ErrTxEnded. It rolls back what fn wrote after the last such statement, because the fence
 // does not protect that.
 //
+// The transactions of one name run one at a time, so do not nest calls for the same name. Of the
+// concurrent calls with one name and token, two take a connection and the others wait in the
+// process. With a pool of two, or with many names at once, the Locker still needs a pool of its own.
+//
 // The options fencelock.Prefix, [TablePrefix], [Isolation], [Strict] and [IdleTimeout] are allowed.
 func WithFence(ctx context.Context, db *sql.DB, name string, t fencelock.Token, fn func(tx *sql.Tx) error, opts ...fencelock.Option) error {
 	f, err := newFencedTx(db, name, t, fn, opts)
 	if err != nil {
 		return err
 	}
+	leave, err := sqlkit.AwaitTurn(ctx, db, f.fence.tables.fences, f.fence.prefix+name, t)
+	if err != nil {
+		return f.wrap(err)
+	}
+	defer leave()
 	// A failover can leave the pool with connections to the old primary; see pool.onPrimary.
 	for stale := db.Stats().OpenConnections; ; stale-- {
 		called, runErr := f.run(ctx)
