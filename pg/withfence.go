@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -35,14 +34,22 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // write. So if you act on the absence of a row, note it in a variable and return nil, not pgx.ErrNoRows.
 //
 // fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
-// error. Nested transactions are fine. RESET ALL removes the idle timeout, and makes the commit
-// read the server's table of locks, which is slow on a busy server.
+// error. Nested transactions are fine. RESET ALL removes the idle timeout. Pgpool-II needs a
+// setting to keep all reads of fn on the primary; see docs/postgres.md.
+//
+// tx differs from a transaction of pgx in two ways. Large objects cost two more round trips, and
+// those of a nested transaction stay usable until the outer one ends. And SendBatch does not refuse
+// a batch with BeginTx, whose Commit or Rollback would end tx.
 //
 // The next holder has to wait for this transaction. So that a frozen process does not block it for
 // good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].
 //
 // The fence costs no round trip: it travels with BEGIN and COMMIT. It costs one if the call has
-// taken half of the IdleTimeout, or if that is zero. A stale token leaves an error in the server's log.
+// taken half of the IdleTimeout, or if that is zero.
+//
+// The transactions of one name run one at a time, so do not nest calls for the same name. Of the
+// concurrent calls with one name and token, two take a connection and the others wait in the
+// process. With a pool of two, or with many names at once, the Locker still needs a pool of its own.
 //
 // The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
 func WithFence(
@@ -61,6 +68,11 @@ func WithFence(
 	default:
 		return fmt.Errorf("fencelock: pg.WithFence: option Isolation(%q) is no isolation level; use a constant such as pgx.Serializable", level)
 	}
+	leave, err := pgstore.AwaitTurn(ctx, &fenced, pool)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	c, err := pool.Acquire(ctx)
 	if err != nil {
 		return fenced.Failed(ctx, "begin", err)
@@ -73,44 +85,32 @@ func WithFence(
 	return err
 }
 
-// runFenced sends the admission with BEGIN, and the last check with COMMIT. Only a token that was
-// refused takes the long way, which finds out why.
+// runFenced sends the admission with BEGIN, and the last check with COMMIT.
 func runFenced(ctx context.Context, c *pgx.Conn, fenced pgstore.FencedTx, level pgx.TxIsoLevel, fn func(pgx.Tx) error) error {
-	begin, commit := fenced.Scripts(string(level))
-	tx, err := c.BeginTx(ctx, pgx.TxOptions{BeginQuery: begin, CommitQuery: commit})
-	if err == nil {
-		return fenced.RunScripted(ctx, ownTx{unprepared{tx}, tx}, func() error { return fn(tx) })
-	}
-	if err = fenced.BeginFailed(ctx, err); err != nil {
-		// The pool would close a connection that is in a transaction.
-		_ = pgstore.Rollback(ctx, func(ctx context.Context) error { return rollback(ctx, c) })
+	id, err := fenced.Begin(ctx, batcher{c}, string(level))
+	tx := newFencedTx(ctx, c, id)
+	if err != nil {
+		if c.PgConn().TxStatus() != 'I' { // the pool would close a connection in a transaction
+			_ = pgstore.Rollback(ctx, tx.Rollback)
+		}
 		return err
 	}
-	// The answer depends on this rollback, so only ctx limits it.
-	if err = rollback(ctx, c); err == nil {
-		tx, err = c.BeginTx(ctx, pgx.TxOptions{IsoLevel: level})
-	}
-	if err != nil {
-		return fenced.Failed(ctx, "begin", err)
-	}
-	return fenced.Run(ctx, ownTx{unprepared{tx}, tx}, func() error { return fn(tx) })
+	return fenced.RunAdmitted(ctx, ownTx{unprepared{tx}, tx}, id, func() error { return fn(tx) })
 }
 
-// ownTx implements pgstore.ScriptedTx.
+// ownTx implements pgstore.AdmittedTx.
 type ownTx struct {
 	pgstore.Querier
 	tx pgx.Tx
 }
 
-// Commit knows two ways in which pgx fails before it sends COMMIT. ctx may have ended just then.
-// Or the request has failed with which pgx first cleans up its statement cache; only the text of the
-// error shows that.
+// Commit reports it if ctx has ended just before COMMIT would have been sent.
 func (t ownTx) Commit(ctx context.Context) error {
 	err := t.tx.Commit(ctx)
 	if err == nil {
 		return nil
 	}
-	if pgconn.SafeToRetry(err) && errors.Is(err, ctx.Err()) || strings.HasPrefix(err.Error(), "failed to deallocate cached statement") {
+	if pgconn.SafeToRetry(err) && errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", pgstore.ErrNotSent, err)
 	}
 	return err

@@ -2,19 +2,19 @@ package pg_test
 
 import (
 	"context"
-	"encoding/hex"
+	"fmt"
 	"math"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/pgstore"
 	"github.com/fencelock/fencelock/internal/testpg"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
@@ -147,24 +147,70 @@ func TestWithFenceCanCopyWithFreeze(t *testing.T) {
 	}
 }
 
-func TestWithFenceLogsTheLineThatThePageQuotes(t *testing.T) {
+// A snapshot would hold up VACUUM and CREATE INDEX CONCURRENTLY until the function's first statement.
+func TestTheAdmissionKeepsNoSnapshot(t *testing.T) {
 	t.Parallel()
-	if os.Getenv(testserver.PostgresEnv) != "" {
-		t.Skip("we cannot read the log of that server")
-	}
-	page, err := os.ReadFile("../docs/postgres.md")
-	require.NoError(t, err)
-	line := regexp.MustCompile(`ERROR: .*"`).FindString(string(page))
-	require.NotEmpty(t, line)
 	db := database(t)
-	pool, nothing := connect(t, db.URL()), func(pgx.Tx) error { return nil }
-	require.NoError(t, pg.WithFence(long(t), pool, "logged", 2, nothing))
-	require.ErrorIs(t, pg.WithFence(long(t), pool, "logged", 1, nothing), fencelock.ErrStale)
-	name := hex.EncodeToString([]byte("fencelock/logged"))
-	entry := regexp.MustCompile(regexp.QuoteMeta(line) + `\n.*STATEMENT: .*(\n\t.*)*` + name)
-	log, err := os.ReadFile(filepath.Join(db.Dir(), "postgres.log")) // all of it, because other tests write there, too
-	require.NoError(t, err)
-	require.True(t, entry.Match(log), "the log has the error, and the name in hex")
+	require.NoError(t, pg.WithFence(long(t), connect(t, db.URL()), "x", 1, func(tx pgx.Tx) error {
+		const question = "SELECT backend_xmin IS NULL FROM pg_stat_activity WHERE pid = "
+		require.Equal(t, []string{"t"}, db.Strings(fmt.Sprint(question, tx.Conn().PgConn().PID())))
+		return nil
+	}))
+}
+
+// The server logs each error that it raises. PgBouncer would lose a prepared statement.
+func TestWithFenceRaisesNoErrorAndPreparesNothingInAnyQueryMode(t *testing.T) {
+	t.Parallel()
+	ctx, db := long(t), database(t)
+	noErrors := func(c *pgxpool.Config) {
+		c.MaxConns = 1
+		c.ConnConfig.OnPgError = func(_ *pgconn.PgConn, err *pgconn.PgError) bool { return assert.NoError(t, err) }
+	}
+	nothingPrepared := func(tx pgx.Tx) error {
+		tag, err := tx.Exec(ctx, "SELECT FROM pg_prepared_statements")
+		require.Zero(t, tag.RowsAffected())
+		return err
+	}
+	for _, url := range []string{db.URL(), testserver.PgBouncer(t, db).URL()} {
+		for _, mode := range queryModes {
+			pool := connect(t, url, execMode(mode), noErrors)
+			require.NoError(t, pg.WithFence(ctx, pool, "x", 2, nothingPrepared, pg.IdleTimeout(0)), mode)
+			require.ErrorIs(t, pg.WithFence(ctx, pool, "x", 1, nothingPrepared), fencelock.ErrStale, mode)
+			require.NoError(t, pg.WithFence(ctx, pool, "x", 2, nothingPrepared), mode)
+			require.EqualValues(t, 1, pool.Stat().NewConnsCount(), mode)
+		}
+	}
+}
+
+// spans is a tracer that records the text and the outcome of each statement but SELECT.
+type spans []string
+
+type spanKey struct{}
+
+func (s *spans) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	return context.WithValue(ctx, spanKey{}, data.SQL)
+}
+
+func (s *spans) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryEndData) {
+	if !data.CommandTag.Select() {
+		*s = append(*s, fmt.Sprint(ctx.Value(spanKey{}), ": ", data.CommandTag, pgstore.Code(data.Err)))
+	}
+}
+
+func TestATracerSeesEachTransactionBeginAndEnd(t *testing.T) {
+	t.Parallel()
+	var seen spans
+	pool := connect(t, database(t).URL(), func(c *pgxpool.Config) { c.ConnConfig.Tracer = &seen })
+	trace := func(token fencelock.Token, result error, opts ...fencelock.Option) spans {
+		seen = nil
+		_ = pg.WithFence(long(t), pool, "x", token, func(pgx.Tx) error { return result }, opts...)
+		return seen
+	}
+	require.Equal(t, spans{"BEGIN: BEGIN", "COMMIT: COMMIT"}, trace(2, nil))
+	require.Equal(t, spans{"BEGIN ISOLATION LEVEL serializable: BEGIN", "COMMIT: COMMIT"}, trace(3, nil, pg.Isolation(pgx.Serializable)))
+	require.Equal(t, spans{"BEGIN: BEGIN", "ROLLBACK: ROLLBACK"}, trace(4, assert.AnError))
+	require.Equal(t, spans{"BEGIN: BEGIN", "ROLLBACK: ROLLBACK"}, trace(1, nil), "a stale token")
+	require.Equal(t, spans{"BEGIN: 42P01", "ROLLBACK: ROLLBACK"}, trace(4, nil, pg.TablePrefix("missing_")))
 }
 
 // cancelAtCommit ends a ctx at the last moment before pgx would send COMMIT.

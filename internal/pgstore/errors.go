@@ -28,6 +28,10 @@ func Code(err error) string {
 	if errors.As(err, &e) {
 		return e.SQLState()
 	}
+	var fields interface{ Field(byte) string } // bun's pgdriver has only the fields of the protocol
+	if errors.As(err, &fields) {
+		return fields.Field('C')
+	}
 	return ""
 }
 

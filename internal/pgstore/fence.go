@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -41,12 +42,8 @@ SELECT top, pg_current_xact_id()::text, concat(
 	CASE WHEN $6::bigint > 0 THEN set_config('tcp_user_timeout', $6::bigint::text, true) END)
 FROM own LEFT JOIN admitted ON true`
 
-// leastAdmitted returns the least token that the fence would admit.
-//
-// $1 key, $2 whether it is a strict write
-const leastAdmitted Statement = `
-SELECT greatest(claimed, CASE WHEN $2::boolean THEN least(written, 9223372036854775806) + 1 ELSE 0 END)
-FROM fencelock_fences WHERE key = $1::bytea`
+// readFence returns the tokens of the fence with the key $1.
+const readFence Statement = `SELECT claimed, written FROM fencelock_fences WHERE key = $1::bytea`
 
 // Fence is the fence of one transaction of the caller's.
 type Fence struct {
@@ -88,17 +85,33 @@ func (f Fence) admit(ctx context.Context, name string, t fencelock.Token) (id st
 	switch {
 	case err != nil:
 	case top == nil:
-		stale := &fencelock.StaleError{Name: name, Have: t}
-		err = QueryRow(ctx, f.Tx, f.Tables.SQL(leastAdmitted), []any{Key(key), f.Strict}, &stale.Want)
-		if err == nil {
-			return "", stale
-		}
+		return "", f.refusal(ctx, name, t)
 	case !*top:
 		err = errNested
 	default:
 		return id, nil
 	}
 	return "", admissionFailed(name, err)
+}
+
+var errSuppressed = errors.New("the token is not stale, but the server has skipped the write that admits it; " +
+	"look for a trigger, rule or policy on the table of the fences")
+
+// refusal returns the error for a token that was not admitted. The attempt has locked the row, so
+// it still shows the reason.
+func (f Fence) refusal(ctx context.Context, name string, t fencelock.Token) error {
+	var claimed, written fencelock.Token
+	if err := QueryRow(ctx, f.Tx, f.Tables.SQL(readFence), []any{Key(f.Prefix + name)}, &claimed, &written); err != nil {
+		return admissionFailed(name, err)
+	}
+	stale, want := t < claimed, claimed
+	if f.Strict && t <= written {
+		stale, want = true, max(claimed, written, written+1) // written+1 may overflow
+	}
+	if !stale {
+		return admissionFailed(name, errSuppressed)
+	}
+	return &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: want}
 }
 
 // limits returns $5 and $6 of admit. If the previous holder is frozen, we must outwait its idle
@@ -117,6 +130,7 @@ func admissionFailed(name string, err error) error {
 
 // StaleOrMissing is pg.StaleOrMissing. query and args are the caller's.
 func StaleOrMissing(ctx context.Context, tx Querier, name string, t fencelock.Token, query string, args []any) error {
+	query = strings.Clone(query) // pgx keeps it in its statement cache
 	var have *int64
 	found := false
 	err := tx.Query(ctx, query, args, func(row Scanner) error {

@@ -34,8 +34,9 @@ const longestIdle = 24 * 24 * time.Hour
 // effect.
 const rollbackWait = time.Second
 
-// hasID returns whether $1 is the ID of this transaction.
-const hasID Statement = `SELECT (pg_current_xact_id_if_assigned()::text = $1::text) IS TRUE`
+// hasID returns whether $1 is the ID of this transaction. FOR UPDATE locks nothing here, but keeps
+// Pgpool-II from asking a standby.
+const hasID Statement = `SELECT (pg_current_xact_id_if_assigned()::text = $1::text) IS TRUE FOR UPDATE`
 
 var errEndedEarly = errors.New("the function has ended the transaction and may have committed it, and later writes were not fenced; " +
 	"leave COMMIT and ROLLBACK to WithFence")
@@ -96,7 +97,17 @@ func NewFencedTx(function, name string, token fencelock.Token, opts []fencelock.
 		return FencedTx{}, fmt.Errorf("fencelock: %s: %w", function, err)
 	}
 	fence := Fence{Tables: tables, Prefix: set.Prefix, Strict: set.Own(strictKey) != nil, idle: idle}
-	return FencedTx{Options: set, fence: fence, name: name, token: token, began: time.Now()}, nil
+	return FencedTx{Options: set, fence: fence, name: name, token: token}, nil
+}
+
+// AwaitTurn is [sqlkit.AwaitTurn] for f. It comes before the first request of f.
+func AwaitTurn[P any](ctx context.Context, f *FencedTx, pool *P) (leave func(), err error) {
+	leave, err = sqlkit.AwaitTurn(ctx, pool, f.fence.Tables.SQL("fencelock_fences"), f.fence.Prefix+f.name, f.token)
+	if err != nil {
+		return nil, f.Failed(ctx, "begin", err)
+	}
+	f.began = time.Now()
+	return leave, nil
 }
 
 // Run admits the token in tx, calls fn and commits. It ends tx in any case, also after a panic.
@@ -110,7 +121,7 @@ func (f FencedTx) Run(ctx context.Context, tx Tx, fn func() error) error {
 	if err = f.call(ctx, tx, fn); err != nil {
 		return err
 	}
-	if err = f.checkSame(ctx, tx, hasID, id); err != nil {
+	if err = f.checkSame(ctx, tx, id); err != nil {
 		return err
 	}
 	return f.commit(ctx, tx)
@@ -136,12 +147,12 @@ func (f FencedTx) call(ctx context.Context, tx Tx, fn func() error) error {
 	return f.idledOut(err)
 }
 
-// checkSame makes sure that tx is still the transaction that was admitted, which question tells.
+// checkSame makes sure that tx is still the transaction that was admitted, which has this ID.
 // It also finds one that has failed or timed out. If we left that to COMMIT, we could not tell it
 // from a lost reply with every client.
-func (f FencedTx) checkSame(ctx context.Context, tx Tx, question Statement, args ...any) error {
+func (f FencedTx) checkSame(ctx context.Context, tx Tx, id string) error {
 	var same bool
-	err := QueryRow(ctx, tx, string(question), args, &same)
+	err := QueryRow(ctx, tx, string(hasID), []any{id}, &same)
 	switch {
 	case err == nil && same:
 		return nil
@@ -190,7 +201,7 @@ func (f FencedTx) commit(ctx context.Context, tx Tx) error {
 		// Some clients send a cancel request when ctx ends. If that ends the wait for a synchronous
 		// standby, PostgreSQL reports success for a commit that may get lost.
 		err = ctx.Err()
-	case isUnmarked(err), tx.IsEnded(err) && ctx.Err() == nil:
+	case isNotAdmitted(err), tx.IsEnded(err) && ctx.Err() == nil:
 		return f.Failed(ctx, "commit", fmt.Errorf("%w: %w", errEndedEarly, err))
 	case refusesCommit(Code(err)), errors.Is(err, ErrNotSent):
 		return f.Failed(ctx, "commit", err)

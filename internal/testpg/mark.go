@@ -3,6 +3,7 @@ package testpg
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"testing"
 	"time"
 
@@ -47,7 +48,7 @@ func (c Client) aResetDoesNotEndTheTransaction(t *testing.T, db *testserver.Post
 	})
 }
 
-// The function may remove the first mark, and whatever else could lead to the table of the fences.
+// The function may reset its settings, and lose its access to the table of the fences.
 // The transaction after COMMIT AND CHAIN may use that table in every way.
 func (c Client) onlyTheAdmittedTransactionCommits(t *testing.T, db *testserver.Postgres) {
 	// Roles belong to the whole server, and every server has this one. It has no privilege here.
@@ -62,14 +63,12 @@ func (c Client) onlyTheAdmittedTransactionCommits(t *testing.T, db *testserver.P
 			{"DELETE FROM fencelock_fences WHERE name = 'fencelock/x'", "RESET ALL"},
 			{"INSERT INTO fencelock_fences VALUES (uuid_send(gen_random_uuid()), '', 1, 0)", "RESET ALL"},
 			{"SELECT name FROM fencelock_fences WHERE name = 'fencelock/x' FOR UPDATE", "RESET ALL"},
-			{"SELECT name FROM pg_cursors", "RESET ALL"},
-			{"SELECT definition FROM pg_views WHERE viewname LIKE 'pg_c%'", "RESET ALL"}, // it locks these views
 			{"SAVEPOINT s", "RESET ALL", "ROLLBACK TO s"},
 			{"RESET ALL", "SAVEPOINT s", "ROLLBACK TO s"},
 		} {
 			entry := fmt.Sprint(idle, " ", i)
 			insert := "INSERT INTO log VALUES ('" + entry + "')"
-			// The marks of another session must not count.
+			// The admission of another session must not count.
 			require.NoError(t, other(t.Context(), "other", 1, func(Query) error {
 				err := with(t.Context(), "x", 1, statements(append([]string{"COMMIT AND CHAIN", insert}, then...)...), pg.IdleTimeout(idle))
 				require.ErrorContains(t, err, "has ended the transaction", then)
@@ -97,6 +96,7 @@ func (c Client) aRestrictedRoleCommits(t *testing.T, _ *testserver.Postgres) {
 	db.Exec(`REVOKE ALL ON ALL TABLES IN SCHEMA pg_catalog FROM PUBLIC;
 		REVOKE ALL ON LANGUAGE plpgsql FROM PUBLIC;
 		REVOKE ALL ON FUNCTION pg_advisory_xact_lock_shared(bigint), pg_advisory_xact_lock_shared(int, int) FROM PUBLIC;
+		REVOKE ALL ON FUNCTION pg_lock_status(), pg_cursor() FROM PUBLIC;
 		ALTER TABLE fencelock_fences OWNER TO CURRENT_USER;
 		GRANT SELECT, INSERT, UPDATE (claimed, written) ON fencelock_fences TO ` + user(t, db))
 	with := c.open(t, db.URL())
@@ -104,12 +104,11 @@ func (c Client) aRestrictedRoleCommits(t *testing.T, _ *testserver.Postgres) {
 	require.NoError(t, with(t.Context(), "x", 2, statements("RESET ALL", "INSERT INTO log VALUES ('reset')"), pg.Strict()))
 	require.Equal(t, []string{"plain", "reset"}, entries(db))
 
-	// Only a function that has removed the first mark needs to see the server's locks.
-	db.Exec("REVOKE ALL ON FUNCTION pg_lock_status(), pg_cursor() FROM PUBLIC; TRUNCATE log")
+	db.Exec("TRUNCATE log")
 	for _, idle := range []time.Duration{0, time.Hour} {
 		require.NoError(t, with(t.Context(), "x", 2, write(idle.String()), pg.IdleTimeout(idle)))
 		err := with(t.Context(), "x", 2, statements("COMMIT AND CHAIN", "INSERT INTO log VALUES ('not fenced')"), pg.IdleTimeout(idle))
-		require.Error(t, err)
+		require.ErrorContains(t, err, "has ended the transaction")
 		require.NotErrorIs(t, err, pg.ErrCommitUnknown)
 	}
 	require.Equal(t, []string{"0s", "1h0m0s"}, entries(db))
@@ -131,14 +130,17 @@ func (c Client) anIndexIsBuiltMeanwhile(t *testing.T, db *testserver.Postgres) {
 func (c Client) aSuppressedRowAdmitsNothing(t *testing.T, db *testserver.Postgres) {
 	with := c.open(t, db.URL())
 	require.NoError(t, with(t.Context(), "old", 1, statements()))
-	// Not even a mark that the session has from elsewhere may count.
-	require.NoError(t, with(t.Context(), "old", 1, statements("SET fencelock.admitted = '1'")))
+	require.NoError(t, with(t.Context(), "last", math.MaxInt64, statements(), pg.Strict()))
+	require.ErrorIs(t, with(t.Context(), "last", math.MaxInt64, statements(), pg.Strict()), fencelock.ErrStale,
+		"no greater token exists, but no trigger is to blame")
 	db.Exec("CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
 	for event, names := range map[string][]string{"INSERT": {"old", "new"}, "UPDATE": {"old"}} {
 		db.Exec("CREATE OR REPLACE TRIGGER skip BEFORE " + event + " ON fencelock_fences FOR EACH ROW EXECUTE FUNCTION skip()")
 		for _, name := range names {
 			for _, opts := range [][]fencelock.Option{nil, {pg.Strict()}, {pg.IdleTimeout(0)}} {
-				require.Error(t, with(t.Context(), name, 2, func(Query) error { panic("called without an admission") }, opts...))
+				err := with(t.Context(), name, 2, func(Query) error { panic("called without an admission") }, opts...)
+				require.ErrorContains(t, err, "trigger")
+				require.NotErrorIs(t, err, fencelock.ErrStale)
 			}
 		}
 	}

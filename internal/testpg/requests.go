@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -189,30 +188,4 @@ func (c Client) anIdleTransactionIsReportedAsSuch(t *testing.T, db *testserver.P
 	require.Error(t, err, "the server's own timeout")
 	require.NotErrorIs(t, err, pg.ErrCommitUnknown)
 	require.Empty(t, entries(db))
-}
-
-// A read from the standby could miss what the previous holder has written.
-func (c Client) readsStayOnThePrimaryBehindPgpool(t *testing.T, _ *testserver.Postgres) {
-	skipIfShort(t)
-	pair := testserver.PostgresPair(t)
-	require.NoError(t, c.Migrate(t.Context(), pair.Primary.URL()))
-	pair.WaitSynced()
-	url := testserver.Pgpool(t, pair)
-	const port = "SELECT current_setting('port')"
-	plain, err := pgx.Connect(t.Context(), url)
-	require.NoError(t, err)
-	defer func() { _ = plain.Close(t.Context()) }()
-	var balanced string
-	require.NoError(t, plain.QueryRow(t.Context(), port).Scan(&balanced))
-	require.Equal(t, pair.Standby.Strings(port)[0], balanced, "other reads go to the standby")
-
-	with := c.open(t, url)
-	for _, opts := range [][]fencelock.Option{nil, nil, {c.Serializable}, {pg.IdleTimeout(0)}} {
-		require.NoError(t, with(t.Context(), "x", 5, func(q Query) error {
-			got, failure := q(port)
-			require.Equal(t, pair.Primary.Strings(port)[0], got)
-			return failure
-		}, opts...))
-		require.ErrorIs(t, with(t.Context(), "x", 4, write("stale"), opts...), fencelock.ErrStale)
-	}
 }

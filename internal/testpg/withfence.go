@@ -85,7 +85,7 @@ func RunWithFence(t *testing.T, c Client) {
 		"ALostReplyToCommitIsReportedAsUnknown":      c.aLostReplyIsUnknown,
 		"AReadOnlyConnectionLeavesThePool":           c.aReadOnlyConnectionLeaves,
 		"AStoppedHolderDoesNotBlockItsSuccessor":     c.aStoppedHolderDoesNotBlock,
-		"ReadsStayOnThePrimaryBehindPgpool":          c.readsStayOnThePrimaryBehindPgpool,
+		"StaysOnThePrimaryBehindPgpool":              c.staysOnThePrimaryBehindPgpool,
 		"EachRequestFailsInTurn":                     c.eachRequestFailsInTurn,
 		"TheJobTakesFewRoundTrips":                   c.theJobTakesFewRoundTrips,
 		"AnotherTransactionIsNotCommitted":           c.anotherTransactionIsNotCommitted,

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 )
@@ -28,11 +29,12 @@ backend_weight0 = 0
 backend_hostname1 = '127.0.0.1'
 backend_port1 = %[4]s
 backend_weight1 = 1
+%[5]s
 `
 
 // Pgpool starts a Pgpool-II in front of a pair, and returns its URL. It sends every read that it
-// thinks harmless to the standby.
-func Pgpool(tb testing.TB, pair *PGPair) (url string) {
+// thinks harmless to the standby. Each setting is a further line of pgpool.conf.
+func Pgpool(tb testing.TB, pair *PGPair, settings ...string) (url string) {
 	tb.Helper()
 	program, dir := Binary(tb, "install pgpool2", "pgpool", "/usr/sbin/pgpool"), tempDir(tb)
 	_, primary := hostPort(pair.Primary.Addr())
@@ -45,7 +47,7 @@ func Pgpool(tb testing.TB, pair *PGPair) (url string) {
 			return err
 		}
 		return Command{Path: program, Args: []string{"-n", "-f", config, "-F", os.DevNull}, Dir: dir, Tree: true, Ready: ready},
-			os.WriteFile(config, fmt.Appendf(nil, pgpoolConfig, port, dir, primary, standby), 0o600)
+			os.WriteFile(config, fmt.Appendf(nil, pgpoolConfig, port, dir, primary, standby, strings.Join(settings, "\n")), 0o600)
 	})
 	if err != nil {
 		tb.Fatalf("testserver: %v", err)

@@ -31,10 +31,15 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // write. So if you act on the absence of a row, note it in a variable and return nil, not sql.ErrNoRows.
 //
 // fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
-// error. Savepoints are fine.
+// error. Savepoints are fine. Pgpool-II needs a setting to keep all reads of fn on the primary; see
+// docs/postgres.md.
 //
 // The next holder has to wait for this transaction. So that a frozen process does not block it for
 // good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].
+//
+// The transactions of one name run one at a time, so do not nest calls for the same name. Of the
+// concurrent calls with one name and token, two take a connection and the others wait in the
+// process. With a pool of two, or with many names at once, the Locker still needs a pool of its own.
 //
 // The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
 func WithFence(
@@ -48,6 +53,11 @@ func WithFence(
 		return errors.New("fencelock: pgsql.WithFence: the *sql.DB or the function is nil")
 	}
 	level, _ := fenced.Options.Own(isolationKey).(sql.IsolationLevel)
+	leave, err := pgstore.AwaitTurn(ctx, &fenced, db)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	c, tx, err := begin(ctx, db, level)
 	if err != nil {
 		return fenced.Failed(ctx, "begin", err)

@@ -1,0 +1,146 @@
+package pgstore
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// This file lets the fence of WithFence travel with BEGIN and COMMIT, for a client that can send a
+// batch of statements in one round trip:
+//
+//	BEGIN; setLimits; upsert    fn    requireID; COMMIT
+//
+// There may be a pooler, so nothing is prepared. setLimits and upsert do what [admit] does, and the
+// server plans them faster. BEGIN and COMMIT are statements of their own, so that Pgpool-II sends
+// them to the same servers as the savepoints of fn.
+//
+// The two SELECTs read no table, so their FOR UPDATE locks nothing. It makes Pgpool-II send them to
+// the primary. The comment NO LOAD BALANCE would not do so under allow_sql_comments.
+
+// setLimits saves lock_timeout for upsert, and lowers it to ours. It also sets the two timeouts
+// that [admit] explains. All these settings end with the transaction.
+//
+// $1 our lock_timeout with its unit, $2 the idle time in milliseconds, or 0 to leave it alone
+const setLimits Statement = `
+SELECT
+	CASE WHEN nullif(set_config('fencelock.lock_timeout', current_setting('lock_timeout'), true), '0')::interval <= $1::text::interval
+		THEN NULL ELSE set_config('lock_timeout', $1, true) END,
+	CASE WHEN $2::text <> '0' THEN set_config('idle_in_transaction_session_timeout', $2, true) END,
+	CASE WHEN $2::text <> '0' THEN set_config('tcp_user_timeout', $2, true) END
+FOR UPDATE`
+
+// upsert locks the row of the fence, and returns no row if the token is refused. Otherwise it
+// returns the ID of the transaction, and restores lock_timeout.
+//
+// $1 key, $2 label, $3 token
+const upsert Statement = `
+INSERT INTO fencelock_fences AS f (key, name, claimed, written) VALUES ($1, $2, $3, 0)
+ON CONFLICT (key) DO UPDATE SET claimed = $3 WHERE f.claimed <= $3
+RETURNING pg_current_xact_id()::text, set_config('lock_timeout', current_setting('fencelock.lock_timeout'), true)`
+
+// strictUpsert is upsert for a token that may write only once.
+const strictUpsert Statement = `
+INSERT INTO fencelock_fences AS f (key, name, claimed, written) VALUES ($1, $2, $3, $3)
+ON CONFLICT (key) DO UPDATE SET claimed = $3, written = $3 WHERE f.claimed <= $3 AND f.written < $3
+RETURNING pg_current_xact_id()::text, set_config('lock_timeout', current_setting('fencelock.lock_timeout'), true)`
+
+const notAdmitted = "fencelock: this is not the transaction that was admitted"
+
+// requireID fails unless $1 is the ID of this transaction, that is, only if fn has ended ours. It
+// has to fail, because only an error makes the server skip the COMMIT behind it. A cast raises the
+// error: SQL has no RAISE, and a DO block takes no parameters and needs a privilege.
+const requireID Statement = `
+SELECT (CASE pg_current_xact_id_if_assigned()::text WHEN $1 THEN '1' ELSE '` + notAdmitted + `' END)::int
+FOR UPDATE`
+
+// isNotAdmitted reports whether err is that of requireID.
+func isNotAdmitted(err error) bool {
+	const invalidText = "22P02"
+	return Code(err) == invalidText && strings.Contains(err.Error(), notAdmitted)
+}
+
+// Call is a statement of a batch.
+type Call struct {
+	SQL  string
+	Args []any
+	Row  func(Scanner) error // is called for each row, unless it is nil
+}
+
+// Batcher is a connection that can send several statements in one round trip.
+type Batcher interface {
+	Querier
+
+	// Batch runs calls, unprepared, until one fails. title is the SQL of the call that stands for
+	// the whole batch in a trace.
+	Batch(ctx context.Context, title string, calls ...Call) error
+}
+
+// Begin begins a transaction, admits the token and returns the ID of the transaction. level is an
+// isolation level in SQL, or empty. After an error, the caller must roll back.
+func (f FencedTx) Begin(ctx context.Context, c Batcher, level string) (id string, err error) {
+	begin := "BEGIN"
+	if level != "" {
+		begin += " ISOLATION LEVEL " + level
+	}
+	admission := upsert
+	if f.fence.Strict {
+		admission = strictUpsert
+	}
+	key := f.fence.Prefix + f.name
+	wait, idle := f.fence.limits()
+	err = c.Batch(ctx, begin,
+		Call{SQL: begin},
+		Call{SQL: string(setLimits), Args: []any{strconv.FormatInt(wait, 10) + "ms", idle}},
+		Call{
+			SQL:  f.fence.Tables.SQL(admission),
+			Args: []any{Key(key), sqlkit.Label(key), int64(f.token)},
+			Row:  func(row Scanner) error { return row.Scan(&id, nil) },
+		},
+		Call{SQL: ""}, // replaces the portal of the upsert, which would keep its snapshot
+	)
+	switch {
+	case err != nil && Code(err) == "":
+		return "", f.Failed(ctx, "begin", err)
+	case err != nil:
+		return "", withContext(ctx, admissionFailed(f.name, err))
+	case id == "":
+		f.fence.Tx = c
+		return "", withContext(ctx, f.fence.refusal(ctx, f.name, f.token))
+	}
+	return id, nil
+}
+
+// CommitAdmitted commits the transaction that has this ID, and fails in any other.
+func CommitAdmitted(ctx context.Context, c Batcher, id string) error {
+	const commit = "COMMIT"
+	return c.Batch(ctx, commit, Call{SQL: string(requireID), Args: []any{id}}, Call{SQL: commit})
+}
+
+// AdmittedTx is a transaction from [FencedTx.Begin], whose Commit calls [CommitAdmitted].
+type AdmittedTx interface {
+	Tx
+
+	// IsReady reports whether, by the server's last reply, the connection is in a transaction that
+	// has not failed, and whether it can send a request.
+	IsReady() bool
+}
+
+// RunAdmitted is [FencedTx.Run] for a transaction that has been admitted.
+func (f FencedTx) RunAdmitted(ctx context.Context, tx AdmittedTx, id string, fn func() error) error {
+	defer func() { _ = Rollback(ctx, tx.Rollback) }()
+	if err := f.call(ctx, tx, fn); err != nil {
+		return err
+	}
+	// If the transaction may be over, we ask first. Once COMMIT is sent, a connection that has ended
+	// means an unknown outcome. Without an idle time of ours, the server may have any.
+	if !tx.IsReady() || time.Since(f.began) >= f.fence.idle/2 {
+		if err := f.checkSame(ctx, tx, id); err != nil {
+			return err
+		}
+	}
+	return f.commit(ctx, tx)
+}

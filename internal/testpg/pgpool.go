@@ -1,0 +1,83 @@
+package testpg
+
+import (
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/pg"
+)
+
+const showPort = "SELECT current_setting('port')"
+
+// Pgpool-II begins each transaction on both servers, and chooses one for each SELECT. A read from
+// the standby could miss what the previous holder has written.
+func (c Client) staysOnThePrimaryBehindPgpool(t *testing.T, _ *testserver.Postgres) {
+	skipIfShort(t)
+	pair := testserver.PostgresPair(t)
+	createTables(t, pair.Primary)
+	pair.WaitSynced()
+	const listed = "write_function_list = 'nextval,setval'" // then set_config counts as a read
+	for name, settings := range map[string][]string{
+		"defaults":            nil,
+		"write_function_list": {listed},
+		"allow_sql_comments":  {listed, "allow_sql_comments = on"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			url := testserver.Pgpool(t, pair, settings...)
+			plain, err := pgx.Connect(t.Context(), url)
+			require.NoError(t, err)
+			defer func() { _ = plain.Close(t.Context()) }()
+			var balanced string
+			require.NoError(t, plain.QueryRow(t.Context(), showPort).Scan(&balanced))
+			require.Equal(t, pair.Standby.Strings(showPort)[0], balanced, "other reads go to the standby")
+
+			with := c.open(t, url)
+			eachOutcomeOnPair(t, pair, with, "10s")
+			eachOutcomeOnPair(t, pair, with, "10s", c.Serializable)
+			eachOutcomeOnPair(t, pair, with, "0", pg.IdleTimeout(0))
+		})
+	}
+	// With its default, Pgpool-II 4.3 balances the reads again after ROLLBACK TO.
+	t.Run("the setting that the page advises", func(t *testing.T) {
+		with := c.open(t, testserver.Pgpool(t, pair, "disable_load_balance_on_write = 'trans_transaction'"))
+		require.NoError(t, with(testlock.Long(t), "x", 5, func(q Query) error {
+			require.NoError(t, recoverFromError(q))
+			got, err := q(showPort)
+			require.Equal(t, pair.Primary.Strings(showPort)[0], got)
+			return err
+		}))
+	})
+}
+
+// eachOutcomeOnPair ends a transaction in each way. idle is the timeout that opts lead to.
+func eachOutcomeOnPair(t *testing.T, pair *testserver.PGPair, with WithFence, idle string, opts ...fencelock.Option) {
+	pair.Primary.Exec("DELETE FROM log")
+	run := func(token fencelock.Token, fn func(Query) error, more ...fencelock.Option) error {
+		err := with(testlock.Long(t), "x", token, fn, append(more, opts...)...)
+		testlock.Eventually(t, func() bool {
+			const open = "SELECT pid FROM pg_stat_activity WHERE state LIKE 'idle in transaction%'"
+			return len(pair.Primary.Strings(open))+len(pair.Standby.Strings(open)) == 0
+		}, "the transaction ends on both servers")
+		return err
+	}
+	require.NoError(t, run(5, func(q Query) error {
+		got, err := q(showPort + " || ' ' || current_setting('idle_in_transaction_session_timeout')")
+		require.Equal(t, pair.Primary.Strings(showPort)[0]+" "+idle, got)
+		return err
+	}))
+	const undone, kept = "INSERT INTO log VALUES ('undone')", "INSERT INTO log VALUES ('kept')"
+	require.NoError(t, run(5, statements("SAVEPOINT a", undone, "ROLLBACK TO a", "SAVEPOINT b", kept, "RELEASE b")))
+	require.NoError(t, run(5, recoverFromError))
+	require.ErrorIs(t, run(4, statements(undone)), fencelock.ErrStale)
+	require.ErrorIs(t, run(5, func(Query) error { return assert.AnError }), assert.AnError)
+	require.ErrorContains(t, run(5, statements(undone), pg.TablePrefix("missing_")), "Migrate")
+	require.ErrorContains(t, run(5, statements("ROLLBACK", "BEGIN", undone)), "has ended the transaction")
+	require.ErrorContains(t, run(5, statements("ROLLBACK", "BEGIN")), "has ended the transaction")
+	require.Equal(t, []string{"kept"}, entries(pair.Primary))
+}
