@@ -1,0 +1,20 @@
+package redis_test
+
+import (
+	"testing"
+
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+func TestFleet(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	s := testserver.StartRedis(t)
+	testlock.Fleet{
+		Open:     func(t *testing.T) testlock.Member { return open(t, dial(t, s.Addr(), patient)) },
+		Requests: func() int { return s.Calls("EVAL", "EVALSHA", "SUBSCRIBE") },
+		PerGrant: 50,
+	}.Run(t)
+}
