@@ -62,6 +62,7 @@ func (d Driver) Run(t *testing.T) {
 		"Check":                           func(t *testing.T) { RunCheck(t, d.client().Lease) },
 		"CheckLooksAtThePoolAndThePooler": d.checkLooksAtThePool,
 		"SharesLocksAndFencesWithPg":      d.sharesWithPg,
+		"ArgumentsMayBeReused":            d.argumentsMayBeReused,
 		"KeepsItsTables":                  d.keepsItsTables,
 		"SurvivesEndedConnections":        d.survivesEndedConnections,
 	} {

@@ -1,0 +1,35 @@
+package certmagiclock_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/caddyserver/certmagic"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/certmagiclock"
+	"github.com/fencelock/fencelock/internal/testargs"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/mem"
+)
+
+func TestArgumentsOfLockAndUnlockMayBeReused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		l, err := mem.New(server)
+		testlock.Open(t, l, err)
+		var buf testargs.Buffer
+		s, err := certmagiclock.Storage(&certmagic.FileStorage{Path: t.TempDir()}, l)
+		require.NoError(t, err)
+		for range 2 { // the second call waits until the first lock is lost, so the name has two locks
+			server.Expire("a")
+			require.NoError(t, s.Lock(testlock.Long(t), buf.String("a")))
+			buf.Overwrite()
+		}
+		for range 2 {
+			require.NoError(t, s.Unlock(t.Context(), buf.String("a")))
+			buf.Overwrite()
+		}
+		require.Empty(t, server.Held())
+	})
+}

@@ -1,0 +1,22 @@
+package clientgolock_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/clientgolock"
+	"github.com/fencelock/fencelock/internal/testargs"
+	"github.com/fencelock/fencelock/mem"
+)
+
+func TestArgumentsOfNewMayBeReused(t *testing.T) {
+	l, err := mem.New(mem.NewServer())
+	require.NoError(t, err)
+	var buf testargs.Buffer
+	lock, err := clientgolock.New(l, buf.String("a"), clientgolock.Config{Identity: buf.String("pod-1")})
+	buf.Overwrite()
+	require.NoError(t, err)
+	require.Equal(t, "a", lock.Describe())
+	require.Equal(t, "pod-1", lock.Identity())
+}
