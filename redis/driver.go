@@ -40,6 +40,9 @@ type answer struct {
 	// mayHaveDuplicate means that a duplicate of the request may still arrive. If the lock has been
 	// released by then, it would take the lock for nobody. So the attempt must end with a tombstone.
 	mayHaveDuplicate bool
+
+	// rejected comes with a final error, and means that the request has not queued the attempt.
+	rejected bool
 }
 
 // grantState is the lease.Grant.State of this driver.
@@ -94,7 +97,7 @@ func answerOf(res redisnode.Result, r lease.Request) (answer, error) {
 	case redisnode.IsMoving(err):
 		return answer{}, lease.Temporary(err)
 	case err != nil:
-		return answer{}, err
+		return answer{rejected: res.Rejected()}, err
 	}
 	a := answer{kind: words[0], sentAt: res.SentAt, mayHaveDuplicate: res.Repeated}
 	words = append(words, "", "", "") // so that there are at least three more

@@ -6,8 +6,10 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
@@ -81,4 +83,44 @@ func TestWaitersListenAgainAfterAReconnection(t *testing.T) {
 	testlock.Eventually(t, listens, "it has a new connection")
 	b.stopListening(broken)
 	require.True(t, listens(), "a late reply says nothing about the new one")
+}
+
+// Each new subscription undoes all recorded attempts, and on a key of the wrong type it never succeeds.
+func TestAFailedAttemptIsRecordedOnlyIfItMayBeQueued(t *testing.T) {
+	t.Parallel()
+	d, s := startDriver(t)
+	b, ctx := d.inbox, testlock.Long(t)
+	testlock.Eventually(t, func() bool { mode, _ := b.mode(0); return mode == listen }, "it subscribes")
+	defer func() { require.NoError(t, d.Idle(t.Context())) }()
+	recorded := func(r lease.Request) bool {
+		r.HeldBy, r.Refused = func(string) {}, func(time.Duration) {}
+		_, err := d.Queue(ctx, r)
+		assert.ErrorContains(t, err, "WRONGTYPE")
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		return b.failed[r.Attempt] != nil
+	}
+	const lock = "fencelock/n"
+	queued := func() bool { return s.Do("LLEN", d.ownKey(lock, queueKey)) == int64(1) }
+
+	s.Do("RPUSH", lock, "wrong type")
+	require.False(t, recorded(attempt("1", false)))
+	require.False(t, recorded(attempt("2", true)))
+
+	s.Do("FLUSHALL")
+	_, err := d.Try(ctx, attempt("3", false))
+	require.NoError(t, err)
+	waiter, got := attempt("4", false), make(chan bool)
+	go func() { got <- recorded(waiter) }()
+	testlock.Eventually(t, queued, "it waits")
+	s.Do("RPUSH", "list", "wrong type")
+	s.Do("RENAME", "list", lock)
+	b.receive(waiter.Attempt)
+	require.True(t, <-got, "an earlier request has queued it")
+
+	s.Do("FLUSHALL")
+	_, err = d.Try(ctx, attempt("5", true))
+	require.NoError(t, err)
+	s.Do("SET", d.ownKey(lock, sharesKey), "wrong type")
+	require.True(t, recorded(attempt("6", true)), "the first of a reader's two scripts has queued it")
 }

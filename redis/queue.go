@@ -49,6 +49,7 @@ type waiter struct {
 
 	mode     waitMode // of the next request
 	queuedAs waitMode // of our latest entry in the server's queue; noQueue if we never had one
+	rejected bool     // of the latest answer
 
 	subscription int // the number of the one that the next request counts on
 	unseen       int // the number of one that the server does not see, or 0
@@ -65,11 +66,19 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 	w := waiter{d: d, r: r, messages: d.inbox.add(r.Attempt), place: -1}
 	g, err := w.wait(ctx)
 	d.inbox.remove(r.Attempt)
-	// The last request may have queued us even if its reply never came.
-	if err != nil && !lease.IsDefinite(err) && (w.queuedAs != noQueue || w.mode != noQueue) {
+	if err != nil && !lease.IsDefinite(err) && w.mayBeQueued() {
 		d.inbox.addFailed(r.Attempt, func() { d.undoInBackground(r) })
 	}
 	return g, err
+}
+
+// mayBeQueued reports whether the server's queue may have an entry of an attempt that has failed.
+func (w *waiter) mayBeQueued() bool {
+	if w.queuedAs != noQueue {
+		return true
+	}
+	// The last request may have queued us even if its reply never came, and so may a duplicate.
+	return w.mode != noQueue && (!w.rejected || w.mayHaveDuplicate)
 }
 
 // wait asks and pauses until the attempt has the lock, or fails.
@@ -127,6 +136,7 @@ func (w *waiter) ask(ctx context.Context) (answer, error) {
 	defer cancel()
 	a, err := w.d.ask(call, w.r, w.mode)
 	w.mayHaveDuplicate = w.mayHaveDuplicate || a.mayHaveDuplicate
+	w.rejected = a.rejected
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) && call.Err() != nil && ctx.Err() == nil:
 		return a, lease.Temporary(lease.Delay{Cause: errNoReply})

@@ -29,13 +29,14 @@ func (d *driver) share(ctx context.Context, r lease.Request, mode waitMode) (ans
 		// If the lock is free, the attempt now has all of it, and share.lua lets others in.
 		var err error
 		if queued, err = d.acquire(ctx, r, listenToShare); err != nil {
-			return answer{}, err
+			return answer{rejected: queued.rejected}, err
 		}
 	}
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.ownKey(r.Key, sharesKey), d.cancelledKey(r), floorOf(d.prefix, r.Key)}
 	a, err := d.grantOf(ctx, r, d.run(ctx, shareScript.Call(keys, shareOf(r), millis(r.TTL), r.Min.String(), d.retention)))
 	a.grant.HolderMissing = false
 	a.mayHaveDuplicate = a.mayHaveDuplicate || queued.mayHaveDuplicate
+	a.rejected = a.rejected && queued.kind == ""
 	switch {
 	case err != nil && queued.kind != "" && lease.IsDefinite(err):
 		return answer{}, lease.NeedsUndo(err) // the first call has left something

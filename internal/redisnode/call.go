@@ -76,6 +76,16 @@ func (r Result) Words(least int) ([]string, error) {
 	return words, nil
 }
 
+// Rejected reports whether the call has failed with a final error, and nothing suggests that a copy
+// of it has succeeded. A refused login may come from the new connection of a repetition, and an
+// error beside a value is that of the WAIT.
+func (r Result) Rejected() bool {
+	if r.Repeated && begins(r.Err, login...) {
+		return false
+	}
+	return IsFinal(r.Err) && r.Value == nil
+}
+
 // Unexpected returns the error for a reply that no script of ours gives.
 func (r Result) Unexpected() error {
 	return fmt.Errorf("redis: unexpected reply %q; check that the server is Redis or Valkey, and that no other program writes to the keys of fencelock", fmt.Sprint(r.Value))
@@ -170,13 +180,18 @@ func (n *Node) finish(r *request, value any, err error) {
 	if err != nil && begins(err, tooLongWithoutPassword) { // the server has got its password since the PING
 		err = fmt.Errorf("NOAUTH the server requires a password: %w", err)
 	}
-	if errors.Is(err, redis.Nil) { // see Script; our callers would take it for a missing key
-		err = errors.New("the client failed with an empty reply; behind Sentinel, check the MasterName: " + err.Error())
-	}
-	r.result.Value, r.result.Err, r.result.SentAt = value, err, r.sentAt
+	r.result.Value, r.result.Err, r.result.SentAt = value, withoutNil(err), r.sentAt
 	r.result.Repeated = r.maybeSent.Load() && time.Since(r.sentAt) > surelySentOnce
 	r.result.Unsent = err != nil && !r.maybeSent.Load()
 	close(r.done)
+}
+
+// withoutNil replaces redis.Nil, which our callers would take for a missing key; see Script.
+func withoutNil(err error) error {
+	if errors.Is(err, redis.Nil) {
+		return errors.New("the client failed with an empty reply; behind Sentinel, check the MasterName: " + err.Error())
+	}
+	return err
 }
 
 // needsText reports whether err says that the server does not know the script, and arranges that the next command brings

@@ -18,10 +18,12 @@ var (
 	// unavailable: the server cannot run any script for a while.
 	unavailable = []string{"LOADING", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "BUSY", "max number of clients"}
 
+	// login: the server refuses the connection. These are final, too.
+	login = []string{"NOAUTH", tooLongWithoutPassword, "WRONGPASS", "AUTH ", "invalid password", "DENIED", "DB index is out of range"}
+
 	// final: nothing changes until somebody corrects the configuration or the data.
 	final = []string{
 		"NOPERM", "The user executing the script", "ACL failure in script", // the last two: Redis 7.0, and later
-		"NOAUTH", tooLongWithoutPassword, "WRONGPASS", "AUTH ", "invalid password", "DENIED", "DB index is out of range",
 		"unknown command", "unsupported command", "CROSSSLOT",
 		"WRONGTYPE", "user_script:", "Error compiling script",
 	}
@@ -69,7 +71,7 @@ func IsMoving(err error) bool { return begins(err, moving...) && !errors.Is(err,
 // IsFinal reports whether it is of no use to repeat a call that has failed with err. An error that
 // we do not know is not final, because proxies have their own ways to say that a server is away.
 func IsFinal(err error) bool {
-	return begins(err, final...) || errors.Is(err, redis.ErrClosed) || errors.Is(err, errNeedsCluster)
+	return begins(err, final...) || begins(err, login...) || errors.Is(err, redis.ErrClosed) || errors.Is(err, errNeedsCluster)
 }
 
 // isReply reports whether a command that ended with err got a reply.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -65,5 +66,9 @@ func TestWhatNeedsACorrectionIsFinal(t *testing.T) {
 		"database":    open(t, dial(t, s.Addr(), func(o *redis.Options) { o.DB = 99 })).Run(long(t), incr.Call(k)),
 	} {
 		require.True(t, IsFinal(r.Err), "%s: %v", what, r.Err)
+		assert.True(t, Result{Err: r.Err}.Rejected(), what)
+		assert.False(t, Result{Err: r.Err, Value: "queued"}.Rejected(), what)
+		atLogin := what == "password" || what == "database"
+		assert.Equal(t, !atLogin, Result{Err: r.Err, Repeated: true}.Rejected(), what)
 	}
 }
