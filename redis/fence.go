@@ -15,6 +15,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/keylimit"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/redisnode"
@@ -29,17 +30,34 @@ import (
 // The greatest token is stored in one key per name, which has no TTL. The server must keep that key as reliably as
 // the data: it must not evict keys or lose acknowledged writes.
 //
-// In a cluster and behind a sharding proxy, the data must be on the shard of the fence. So use the hash
-// tag of the data as the name of the fence, for example the name "order:7" for the key
-// "{order:7}:total". If the prefix has a hash tag, all fences and their data must have that one. See
-// [RequireHashTags].
+// Each call is a command of its own, and the client's hooks get the values of its ctx. A Fence uses
+// at most half of the client's pool for each server, and has at most 16 writes with the same name
+// and token in flight. Other calls wait for their turn until their ctx ends.
+//
+// In a cluster and behind a sharding proxy, the data must be on the shard of the fence. So put the
+// hash tag of the data into the name of the lock and the fence: "{tenant}:item" for the key
+// "{tenant}:item:total". A name without a hash tag is its own, so "order:7" fits the key
+// "{order:7}:total". If the prefix has a hash tag, all fences and their data must have that one.
+// See [RequireHashTags], and read docs/fencing.md before you change a name that is in use.
 type Fence struct {
 	node     *redisnode.Node
 	prefix   string
 	strict   bool
 	hashTags bool // the option RequireHashTags
 	calls    *calls
+	writes   *keylimit.Limiter[writer]
 }
+
+// writer is the holder of a lock. It includes the token, so that a later holder does not queue
+// behind the writes of an earlier one.
+type writer struct {
+	name  string
+	token fencelock.Token
+}
+
+// maxOpenWrites is the limit for each writer. The server's work for one write grows with the square
+// of the number of open ones; see calls.
+const maxOpenWrites = 16
 
 const hashTagsKey option.Key = "redis.RequireHashTags"
 
@@ -59,7 +77,8 @@ func NewFence(client Client, opts ...fencelock.Option) (*Fence, error) {
 	}
 	return &Fence{
 		node: node, prefix: set.Prefix, hashTags: set.Own(hashTagsKey) != nil,
-		calls: &calls{id: rand.Text(), open: make(map[string][]int64)},
+		calls:  &calls{id: rand.Text(), open: make(map[string][]int64)},
+		writes: &keylimit.Limiter[writer]{Limit: maxOpenWrites},
 	}, nil
 }
 
@@ -71,14 +90,14 @@ func (f *Fence) Strict() *Fence {
 	return &strict
 }
 
-// Admit implements [fencelock.Fence]. Call it before you read with another command than GET;
-// [Fence.Get] needs no Admit.
+// Admit implements [fencelock.Fence]. Call it before you read with another command than GET, and
+// read from the primary, because a replica may lack the last write. [Fence.Get] needs no Admit.
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
 	key, err := f.check(name, t, nil)
 	if err != nil {
 		return err
 	}
-	_, err = f.result(name, t, f.node.Run(ctx, admitScript.Call([]string{key}, t.String())))
+	_, err = f.result(name, t, f.admit(ctx, t, key))
 	return err
 }
 
@@ -98,7 +117,7 @@ func (f *Fence) get(ctx context.Context, name string, t fencelock.Token, key str
 	if err != nil {
 		return "", err
 	}
-	res := f.node.Run(ctx, admitScript.Call([]string{own, strings.Clone(key)}, t.String()))
+	res := f.admit(ctx, t, own, strings.Clone(key))
 	reply, err := f.result(name, t, res)
 	if err != nil {
 		return "", err
@@ -136,25 +155,50 @@ func (f *Fence) write(ctx context.Context, s *redisnode.Script, name string, t f
 		return nil, err
 	}
 	name = strings.Clone(name) // overlapping writes keep it as a map key
-	number, open := f.calls.begin(name)
-	defer f.calls.end(name, number)
-	mode := modeWrite
-	if f.strict {
-		mode = modeStrict
-	}
-	words := []string{t.String(), mode, strconv.FormatInt(number, 10), open}
-	for _, a := range args {
-		w, err := text(a)
-		if err != nil {
-			return nil, fmt.Errorf("fencelock: fence %q: %w", name, err)
-		}
-		words = append(words, w)
-	}
 	allKeys := []string{key, redisnode.OwnKey(f.prefix, name, ":"+f.calls.id+reserved)}
 	for _, k := range keys {
 		allKeys = append(allKeys, strings.Clone(k)) // the request outlives a cancelled call
 	}
-	return f.result(name, t, f.node.Run(ctx, s.Call(allKeys, words...)))
+	values := make([]string, len(args))
+	for i, a := range args {
+		if values[i], err = text(a); err != nil {
+			return nil, fmt.Errorf("fencelock: fence %q: %w", name, err)
+		}
+	}
+	mode := modeWrite
+	if f.strict {
+		mode = modeStrict
+	}
+
+	leave, err := f.writes.Enter(ctx, writer{name, t})
+	if err != nil {
+		return nil, notSent(name, err)
+	}
+	defer leave()
+	turn, err := f.node.WaitForTurn(ctx, key)
+	if err != nil {
+		return nil, notSent(name, err)
+	}
+	defer turn.End()
+	// The write opens only now, so the list stays short even if each write has another token.
+	number, open := f.calls.begin(name)
+	defer f.calls.end(name, number)
+	words := append([]string{t.String(), mode, strconv.FormatInt(number, 10), open}, values...)
+	return f.result(name, t, turn.Run(ctx, s.Call(allKeys, words...)))
+}
+
+// admit runs admit.lua.
+func (f *Fence) admit(ctx context.Context, t fencelock.Token, keys ...string) redisnode.Result {
+	turn, err := f.node.WaitForTurn(ctx, keys[0])
+	if err != nil {
+		return redisnode.Result{Err: err, Unsent: true}
+	}
+	defer turn.End()
+	return turn.Run(ctx, admitScript.Call(keys, t.String()))
+}
+
+func notSent(name string, err error) error {
+	return fmt.Errorf("fencelock: fence %q: the call was not sent: %w", name, err)
 }
 
 // result returns the reply of a script of the fence, or an error that says whether the token was refused.
@@ -166,7 +210,9 @@ func (f *Fence) result(name string, t fencelock.Token, res redisnode.Result) (an
 		return nil, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: lastToken(reply)}
 	case strings.HasPrefix(reply, errorWritten):
 		return nil, &fencelock.StaleError{Name: strings.Clone(name), Have: t, Want: lastToken(reply) + 1}
-	case res.Unsent, redisnode.IsAnswer(err):
+	case res.Unsent:
+		return nil, notSent(name, err)
+	case redisnode.IsAnswer(err):
 		return nil, fmt.Errorf("fencelock: fence %q: %w", name, err)
 	case reply != "": // such as TRYAGAIN, which may answer a repetition by the client
 		return nil, fmt.Errorf("fencelock: fence %q: the server refuses the call for now, but may have run an earlier copy of it: %w", name, err)

@@ -81,6 +81,12 @@ func TestGetInACluster(t *testing.T) {
 		stale(t, f.Set(ctx, name, 1, key, "late"), 1, 2)
 	}
 	require.ErrorContains(t, f.Get(ctx, "order:1", 3, "total").Err(), "as in {order:1}:data")
+
+	// Names that share a hash tag have separate fences.
+	require.NoError(t, f.Set(ctx, "{tenant}:a", 9, "{tenant}:a:total", "a"))
+	require.NoError(t, f.Set(ctx, "{tenant}:b", 1, "{tenant}:b:total", "b"))
+	require.Equal(t, "b", f.Get(ctx, "{tenant}:b", 1, "{tenant}:b:total").Val())
+	stale(t, f.Get(ctx, "{tenant}:a", 1, "{tenant}:a:total").Err(), 1, 9)
 }
 
 // Lock, read, write and release take as many round trips with the fence as without one.

@@ -30,8 +30,7 @@ func addTen(ctx context.Context, l fencelock.Locker, f *redis.Fence, name, key s
 	})
 }
 
-// The calls of unrelated goroutines share pipelines, so a missing key and a refusal travel beside
-// calls that succeed.
+// A missing key or a refusal must not affect the concurrent calls of other goroutines.
 func TestConcurrentFencedJobsLoseNoUpdate(t *testing.T) {
 	t.Parallel()
 	for name, connect := range map[string]func(*testing.T) connector{

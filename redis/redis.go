@@ -32,7 +32,8 @@
 //
 // # How it works
 //
-// Each request runs one Lua script, in one round trip. Requests that are made at the same time share a pipeline.
+// Each request runs one Lua script, in one round trip. Concurrent requests of a Locker may share a
+// pipeline; those of a Fence never do.
 //
 // Waiting processes queue on the server. A release grants the lock to the next one in the same step, and tells it so in
 // a message. Each Locker receives its messages through one subscription. It makes the subscription when somebody waits,
@@ -75,12 +76,14 @@ import (
 )
 
 // Client is the part of a go-redis client that this package uses. Every redis.UniversalClient
-// implements it, but a redis.Ring is refused. The client stays yours: it is neither closed nor changed.
+// implements it, but a redis.Ring and a redis.MultiDBClient are refused, because two processes
+// could use different servers. The client stays yours: it is neither closed nor changed.
 // It should have timeouts, because they limit how long a request goes on in the background when its
 // context has ended.
 //
 // Its hooks see every command, and must wrap errors with %w. The commands are EVALSHA and EVAL, and
-// a PING before the first one and after an outage.
+// a PING before the first one and after an outage. Only a [Fence] always gives them the values of
+// the caller's ctx, so a hook must not derive the keys of a Locker or a token source from ctx.
 type Client interface {
 	Process(ctx context.Context, cmd goredis.Cmder) error
 	Pipeline() goredis.Pipeliner

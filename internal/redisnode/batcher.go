@@ -11,16 +11,19 @@ import (
 )
 
 const (
-	maxSenders = 3                      // more pipelines at a time would only cost system calls
+	maxSenders = 8                      // more pipelines at a time would only cost system calls
 	maxBatch   = 256                    // calls in one pipeline
 	stuckAfter = 100 * time.Millisecond // then a sender no longer keeps other calls waiting
 )
 
-// batcher sends calls to one server. It sends a call at once unless maxSenders pipelines are already on their way. Then
+// batcher sends calls to one server. It sends a call at once unless senderLimit pipelines are already on their way. Then
 // calls gather in the queue, and the next pipeline takes all of them.
 type batcher struct {
 	node      *Node
 	reachable atomic.Bool // the server has replied to the last round trip, see reach
+
+	senderLimit int           // maxSenders, or fewer if the pool is small
+	turns       chan struct{} // a semaphore for the calls that bypass the queue, see Turn
 
 	mu         sync.Mutex
 	queue      []*request
@@ -31,7 +34,13 @@ type batcher struct {
 // sender is a goroutine that sends one pipeline after the other.
 type sender struct{ sentAt time.Time }
 
-func newBatcher(n *Node) *batcher { return &batcher{node: n, senders: make(map[*sender]struct{})} }
+func newBatcher(n *Node, server Client) *batcher {
+	conns := shareOfPool(server)
+	return &batcher{
+		node: n, senders: make(map[*sender]struct{}),
+		senderLimit: min(maxSenders, conns), turns: make(chan struct{}, conns),
+	}
+}
 
 // submit hands requests to the batcher of their server.
 func (n *Node) submit(requests ...*request) {
@@ -61,7 +70,7 @@ func (b *batcher) add(requests ...*request) {
 }
 
 func (b *batcher) startSendersLocked() {
-	for len(b.queue) > 0 && len(b.senders) < maxSenders {
+	for len(b.queue) > 0 && len(b.senders) < b.senderLimit {
 		batch := b.nextBatchLocked()
 		if len(batch) == 0 {
 			return
@@ -174,9 +183,14 @@ func (b *batcher) roundTrip(batch []*request) bool {
 		var again []*request
 		for i, r := range batch {
 			value, err := cmds[i].Result()
+			if list, ok := value.([]any); ok && list == nil {
+				value = nil // the reply broke off; an empty list is not nil
+			}
 			switch {
-			case value == nil && err == nil:
-				err = failed // a pipeline that gets no connection does not set the errors of its commands
+			case err == nil && (value == nil || len(batch) == 1):
+				// A pipeline that gets no connection does not set the errors of its commands, and not
+				// every client's Process does.
+				err = failed
 			case value != nil && len(batch) > 1 && (isReply(err) || errors.Is(err, redis.Nil)):
 				// go-redis 9.14.0 copies the server's reply to the first command of a pipeline, if that is
 				// an error, to those that succeeded (go-redis#3527). Any other error stays, because the

@@ -49,7 +49,14 @@ func TestClientsThatCannotWorkAreRefused(t *testing.T) {
 		_, err := New(client)
 		require.ErrorContains(t, err, "Ring")
 	}
+	_, err := New(switching{})
+	require.ErrorContains(t, err, "MultiDBClient")
 }
+
+// switching stands for the MultiDBClient of go-redis 9.24, which is newer than go.mod.
+type switching struct{ Client }
+
+func (switching) SetActiveDatabase(context.Context, int) error { return nil }
 
 func TestTheTextOfAScriptIsSentOnlyOnce(t *testing.T) {
 	t.Parallel()
@@ -155,6 +162,37 @@ func TestAReplyThatBreaksOffIsAnError(t *testing.T) {
 	for _, r := range n.RunAll(long(t), []Call{call, call}) {
 		require.Error(t, r.Err)
 	}
+}
+
+// A list that breaks off leaves a nil slice, which must not pass for the server's empty list.
+func TestAListThatBreaksOffIsNoValue(t *testing.T) {
+	t.Parallel()
+	var short atomic.Bool
+	n := open(t, returningErrors{dial(t, testserver.SharedRedis(t).Addr(), func(o *redis.Options) {
+		o.MaxRetries = -1
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+			return breaking{conn, &short}, err
+		}
+	})})
+	list, key := NewScript(`return {ARGV[1]}`), []string{"k"}
+	require.Equal(t, []any{}, n.Run(long(t), list.Call(key)).Value)
+	short.Store(true)
+	r := n.Run(long(t), list.Call(key, "a long value"))
+	assert.Error(t, r.Err)
+	assert.True(t, r.Value == nil, "%#v", r.Value)
+	assert.Error(t, n.Run(long(t), echo.Call(key, "a long value")).Err, "nor is a string")
+}
+
+// returningErrors is a client that returns a network error without setting it on the command.
+type returningErrors struct{ Client }
+
+func (c returningErrors) Process(ctx context.Context, cmd redis.Cmder) error {
+	err := c.Client.Process(ctx, cmd)
+	if !isReply(err) {
+		cmd.SetErr(nil)
+	}
+	return err
 }
 
 // breaking is a connection that ends within a value as soon as short is set.
@@ -290,7 +328,7 @@ func TestHungConnectionsDelayNoOtherCalls(t *testing.T) {
 	n := open(t, dial(t, p.Addr()))
 	require.NoError(t, n.Run(long(t), echo.Call([]string{"k"}, "x")).Err)
 	var traps []*testserver.Trap
-	for range maxSenders {
+	for range n.only.senderLimit {
 		ctx, cancel := context.WithCancel(context.Background())
 		trap := p.Hold(testserver.CancelAtScript(cancel))
 		require.ErrorIs(t, n.Run(ctx, echo.Call([]string{"k"}, "x")).Err, context.Canceled)

@@ -26,19 +26,28 @@ func (n *Node) route(r *request) *batcher {
 	if n.cluster == nil {
 		return n.only
 	}
-	master, err := n.cluster.MasterForKey(context.WithoutCancel(r.ctx), r.firstKey())
+	master, b, err := n.masterOf(context.WithoutCancel(r.ctx), r.firstKey())
 	if err != nil {
 		n.finish(r, nil, err)
 		return nil
 	}
 	r.server = master
+	return b
+}
+
+// masterOf returns the client and the batcher of the cluster's master that has key.
+func (n *Node) masterOf(ctx context.Context, key string) (Client, *batcher, error) {
+	master, err := n.cluster.MasterForKey(ctx, key)
+	if err != nil {
+		return nil, nil, err
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	addr := master.Options().Addr
 	if n.masters[addr] == nil {
-		n.masters[addr] = newBatcher(n)
+		n.masters[addr] = newBatcher(n, master)
 	}
-	return n.masters[addr]
+	return master, n.masters[addr], nil
 }
 
 // masterFor returns the client through which to subscribe to a channel. A cluster client that may

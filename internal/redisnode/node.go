@@ -12,6 +12,7 @@
 // go-redis does not interrupt a read when a context ends. So a goroutine of the Node talks to the client, and the
 // caller waits for the result or for the end of its context. A call whose caller has left goes on in the
 // background, until the client gives up. Calls that are made at the same time share a pipeline, see batcher.
+// A call that must not share one takes a [Turn].
 //
 // Every command goes through the user's own client, never through a copy such as that of
 // Client.WithTimeout. What a copy shares with its original differs between versions of go-redis:
@@ -59,6 +60,11 @@ type (
 
 	// ring spreads keys over independent servers.
 	ring interface{ SetAddrs(addrs map[string]string) }
+
+	// multiDB switches between independent servers. It exists since go-redis 9.24.
+	multiDB interface {
+		SetActiveDatabase(ctx context.Context, id int) error
+	}
 )
 
 // Node is one endpoint: a server or a cluster. It is safe for concurrent use.
@@ -85,8 +91,12 @@ func New(client Client) (*Node, error) {
 		return nil, errors.New("a redis.Ring moves keys to another server when one is down, so two processes could hold the same lock; " +
 			"use the client of one server, or redlock")
 	}
+	if _, ok := client.(multiDB); ok {
+		return nil, errors.New("a redis.MultiDBClient lets each process switch to another server by itself, so two processes could hold the same lock; " +
+			"use the client of one server, or redlock")
+	}
 	n := &Node{client: client, pingEvery: pingEvery, sentinel: isSentinelClient(client), masters: make(map[string]*batcher)}
-	n.only = newBatcher(n)
+	n.only = newBatcher(n, client)
 	n.cluster, _ = client.(clusterClient)
 	return n, nil
 }

@@ -1,0 +1,82 @@
+package redisnode
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// slotMap is a cluster client with one master. Without one, it fails as a client does whose
+// sentinels do not know the primary.
+type slotMap struct {
+	clusterClient
+	master atomic.Pointer[redis.Client]
+}
+
+func (m *slotMap) MasterForKey(context.Context, string) (*redis.Client, error) {
+	if master := m.master.Load(); master != nil {
+		return master, nil
+	}
+	return nil, redis.Nil
+}
+
+func oneConnection(o *redis.Options) { o.PoolSize = 1 }
+
+func TestAWaiterGetsItsTurnAtTheCurrentMaster(t *testing.T) {
+	t.Parallel()
+	old := dial(t, testserver.SharedRedis(t).Addr(), oneConnection)
+	promoted := dial(t, testserver.StartRedis(t).Addr(), oneConnection)
+	synctest.Test(t, func(t *testing.T) {
+		var cluster slotMap
+		n, ctx := open(t, &cluster), t.Context()
+		defer n.Wait(ctx)
+		_, err := n.WaitForTurn(ctx, "k")
+		require.ErrorContains(t, err, "MasterName")
+		require.NotErrorIs(t, err, redis.Nil)
+
+		cluster.master.Store(old)
+		first, err := n.WaitForTurn(ctx, "k")
+		require.NoError(t, err)
+		got := make(chan *Turn)
+		go func() {
+			turn, waitErr := n.WaitForTurn(ctx, "k")
+			assert.NoError(t, waitErr)
+			got <- turn
+		}()
+		synctest.Wait()
+		cluster.master.Store(promoted)
+		first.End()
+		second := <-got
+		require.Same(t, promoted, second.server)
+		require.Empty(t, first.batcher.turns)
+		require.Len(t, second.batcher.turns, 1)
+
+		require.True(t, second.Run(endedContext(), echo.Call([]string{"k"})).Unsent)
+		second.End()
+		require.Empty(t, second.batcher.turns)
+	})
+}
+
+// Beyond MaxActiveConns, go-redis does not wait for a connection, but fails.
+func TestALockerAndAFenceFitIntoOnePool(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ poolSize, maxActive, senders, turns int }{
+		{poolSize: 1, senders: 1, turns: 1},
+		{poolSize: 5, senders: 2, turns: 2},
+		{poolSize: 100, senders: maxSenders, turns: 50},
+		{poolSize: 100, maxActive: 6, senders: 3, turns: 3},
+	} {
+		b := open(t, dial(t, testserver.SharedRedis(t).Addr(), func(o *redis.Options) {
+			o.PoolSize, o.MaxActiveConns = c.poolSize, c.maxActive
+		})).only
+		assert.Equal(t, c.senders, b.senderLimit, "%+v", c)
+		assert.Equal(t, c.turns, cap(b.turns), "%+v", c)
+	}
+}
