@@ -135,7 +135,8 @@ func Passes(n int) Option {
 // All users of a lock need the same prefix and the same name. Do not move text from one to the other:
 // depending on the backend, the prefix "a" with the name "/x" and the prefix "a/" with the name "x"
 // are two locks, or one lock with two token counters. Two services never share a lock if neither of
-// their prefixes begins with the other one.
+// their prefixes begins with the other one. Read docs/fencing.md before you change a prefix or a
+// name that is in use.
 func Prefix(p string) Option {
 	p = strings.Clone(p)
 	return func(s *option.Set) { s.Prefix = p; s.Give(option.Prefix) }
