@@ -45,13 +45,28 @@ func (n *Node) findTurn(ctx context.Context, key string) (*Turn, error) {
 		return &Turn{batcher: n.only, server: n.client}, nil
 	}
 	var t Turn
-	if err := n.await(ctx, func(ctx context.Context) (err error) {
-		t.server, t.batcher, err = n.masterOf(ctx, key)
+	if err := n.await(ctx, func(detached context.Context) (err error) {
+		// Until the client has a slot map, each lookup takes a connection to load one.
+		if !n.knowsAMaster() {
+			select {
+			case n.lookup <- struct{}{}:
+				defer func() { <-n.lookup }()
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		t.server, t.batcher, err = n.masterOf(detached, key)
 		return err
 	}); err != nil {
 		return nil, err
 	}
 	return &t, nil
+}
+
+func (n *Node) knowsAMaster() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.masters) > 0
 }
 
 // Run makes the call of this turn. It returns when the call has ended or when ctx ends.

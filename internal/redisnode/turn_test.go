@@ -64,6 +64,40 @@ func TestAWaiterGetsItsTurnAtTheCurrentMaster(t *testing.T) {
 	})
 }
 
+// loadingMap is a cluster client whose lookups wait until loaded is closed.
+type loadingMap struct {
+	slotMap
+	loaded  chan struct{}
+	lookups atomic.Int64
+}
+
+func (m *loadingMap) MasterForKey(ctx context.Context, key string) (*redis.Client, error) {
+	m.lookups.Add(1)
+	<-m.loaded
+	return m.slotMap.MasterForKey(ctx, key)
+}
+
+func TestABurstLoadsTheFirstSlotMapOnce(t *testing.T) {
+	t.Parallel()
+	master := dial(t, testserver.SharedRedis(t).Addr())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := loadingMap{loaded: make(chan struct{})}
+		cluster.master.Store(master)
+		n := open(t, &cluster)
+		for range 50 {
+			n.Go(func() {
+				if turn, err := n.WaitForTurn(t.Context(), "k"); assert.NoError(t, err) {
+					turn.End()
+				}
+			})
+		}
+		synctest.Wait()
+		assert.EqualValues(t, 1, cluster.lookups.Load())
+		close(cluster.loaded)
+		require.NoError(t, n.Wait(t.Context()))
+	})
+}
+
 // Beyond MaxActiveConns, go-redis does not wait for a connection, but fails.
 func TestALockerAndAFenceFitIntoOnePool(t *testing.T) {
 	t.Parallel()
