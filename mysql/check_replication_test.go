@@ -1,12 +1,15 @@
 package mysql_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
 	driver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mysql"
@@ -124,4 +127,34 @@ func TestTheStepsForReplicasKeepTheDataAndLast(t *testing.T) {
 	s.Restart()
 	requireIntact()
 	now().Require(t, "failover", alone)
+}
+
+func TestCheckKeepsItsFindingsIfAReplicaStopsAnswering(t *testing.T) {
+	s := startPrimary(t)
+	replica, locker := s.StartReplica(t), open(t, mysql.NewLease, dial(t, s.DSN()))
+	defer s.Kill() // ends the commit that hangs
+	steps := testserver.Steps(t, checkup.Steps("docs/mysql.md#replicas"))
+	follow(s, steps[0])
+	follow(replica, steps[1:3]...)
+	eventually(t, func() bool { return strings.HasSuffix(follow(s, steps[3])[0], "|1") }, "the replica confirms commits")
+	follow(s, steps[4])
+	replica.Pause()
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var findings []fencelock.Finding
+	ended := make(chan error, 1)
+	go func() {
+		var err error
+		findings, err = locker.Check(ctx)
+		ended <- err
+	}()
+	eventually(t, func() bool {
+		return strings.HasSuffix(s.Strings("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%_wait_sessions'")[0], "|1")
+	}, "a commit hangs")
+	cancel()
+	err := <-ended
+	require.ErrorIs(t, err, context.Canceled)
+	testlock.Findings(findings).Require(t, "failover", isOK, "waits for a replica")
+	require.ErrorContains(t, err, "#a-missing-replica")
 }

@@ -155,6 +155,9 @@ func (c *checker) triggers(ctx context.Context) (checkup.Answer, error) {
 			return checkup.Failure(message+"session locks, transaction locks and token sources fail", fix).SkipTrial(), nil
 		case errors.Is(err, errNoTokens):
 			return checkup.Warning(message+"a lease takes three round trips, and transaction locks and token sources fail", fix), nil
+		case err != nil && ctx.Err() != nil: // the server counts a silent replica as connected
+			return checkup.Answer{}, fmt.Errorf("%w while a write was waiting; a semi-synchronous replica may have stopped answering%s",
+				err, checkup.Steps("docs/mysql.md#a-missing-replica"))
 		case err != nil:
 			return checkup.Answer{}, err
 		}

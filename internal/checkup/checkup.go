@@ -130,14 +130,14 @@ type Report struct {
 	NoTrial  string // the id of the first finding because of which the trial is left out
 }
 
-// Run asks the questions in their order.
+// Run asks the questions in their order. Beside an error, it returns the findings so far.
 func (s Survey) Run(ctx context.Context) (Report, error) {
 	r := Report{Server: s.Server}
 	for _, q := range s.Questions {
 		a, err := q.Ask(ctx)
 		if err != nil {
 			if ctx.Err() != nil || s.Refused == nil || q.LookUp == "" || !s.Refused(err) {
-				return Report{}, err
+				return r, err
 			}
 			a = Unknown("the server does not tell: "+err.Error(), q.LookUp)
 		}

@@ -89,7 +89,7 @@ func (l *Locker) check(ctx context.Context, c Checkup) ([]fencelock.Finding, err
 
 	report, err := c.survey(ctx)
 	if err != nil {
-		return nil, err
+		return report.Findings, err
 	}
 	if report.NoTrial != "" {
 		return report.WithoutTrial(), nil
