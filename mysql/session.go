@@ -84,7 +84,12 @@ func (c *conn) Lock(ctx context.Context, r lease.Request, wait bool) (g lease.Gr
 			return err
 		}
 		g, err = c.method.createTokens(ctx, c, r)
-		if err == nil || !lease.IsDefinite(err) {
+		if err == nil {
+			// If ctx ends just as a reply arrives, go-sql-driver reports success but closes the
+			// connection, which ends the lock.
+			return ctx.Err()
+		}
+		if !lease.IsDefinite(err) {
 			return err
 		}
 		// The request was impossible from the beginning, for example because of its MinToken.
