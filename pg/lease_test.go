@@ -150,13 +150,15 @@ func TestReleaseNotifiesTheFirstInTheQueue(t *testing.T) {
 	}
 	<-time.After(2 * time.Second) // longer than idle_session_timeout
 	for i := range 3 {
-		if i == 1 { // the connections of those who still wait are ended
+		// A new connection wakes its waiter, which could overtake a slow one before it. So we end the
+		// connections when only one waiter is left.
+		if i == 2 {
 			pids := server.Strings(listeners)
 			server.Exec("SELECT pg_terminate_backend(pid) FROM (" + listeners + ") l")
 			eventually(t, func() bool {
 				now := server.Strings(listeners)
-				return len(now) >= 2 && !slices.ContainsFunc(now, func(pid string) bool { return slices.Contains(pids, pid) })
-			}, "they listen again")
+				return len(now) >= 1 && !slices.ContainsFunc(now, func(pid string) bool { return slices.Contains(pids, pid) })
+			}, "it listens again")
 		}
 		start := time.Now()
 		release(t, lock)
