@@ -173,9 +173,10 @@ func TestLocksArePassedOnWhileTokensAreAhead(t *testing.T) {
 	ahead := fencelock.Token(time.Now().Add(time.Hour).UnixMicro())
 	release(t, acquire(t, l, "x", fencelock.MinToken(ahead)))
 	var running sync.WaitGroup
+	var rounds atomic.Int64 // shared, or a straggler would finish with nobody to pass the lock to
 	for range 10 {
 		running.Go(func() {
-			for range 100 {
+			for rounds.Add(1) <= 1000 {
 				lock := acquire(t, l, "x")
 				if lock.Token() <= ahead {
 					t.Errorf("token %d after %d", lock.Token(), ahead)
