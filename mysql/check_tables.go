@@ -209,7 +209,7 @@ func (c *checker) databases(ctx context.Context) (checkup.Answer, error) {
 	message := "the database " + quoteName(others[0]) + " has the tables, too; "
 	if c.sessions != nil {
 		return checkup.Unknown(message+"session locks belong to the whole server, so its users block ours",
-			"look up whether they have another fencelock.Prefix"), nil
+			"look up whether they have another prefix (fencelock.Prefix, or --prefix for the command)"), nil
 	}
 	return checkup.Unknown(message+"if your code switches with USE, each database has a holder of its own",
 		fmt.Sprintf("look up whether it does; in Go, the option TablePrefix(%q) names the database", c.database+"."+prefix)), nil

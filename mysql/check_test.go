@@ -191,7 +191,7 @@ func TestCheckOfSeveralDatabases(t *testing.T) {
 	r := check(t, mysql.NewLease, db, mysql.TablePrefix(pinned))
 	r.Require(t, "schemas", isOK)
 	r.Require(t, "tables", isOK)
-	check(t, mysql.NewAdvisory, db, mysql.TablePrefix(pinned)).Require(t, "schemas", isUnknown, "fencelock.Prefix")
+	check(t, mysql.NewAdvisory, db, mysql.TablePrefix(pinned)).Require(t, "schemas", isUnknown, "fencelock.Prefix", "--prefix")
 }
 
 func TestCheckOfTheRights(t *testing.T) {
