@@ -49,7 +49,9 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 //
 // The transactions of one name run one at a time, so do not nest calls for the same name. Of the
 // concurrent calls with one name and token, two take a connection and the others wait in the
-// process. With a pool of two, or with many names at once, the Locker still needs a pool of its own.
+// process. Whenever none has ended for 10 seconds, one more takes a connection. So the Locker still
+// needs a pool of its own if a transaction takes that long, if the pool has only two connections,
+// or if you fence many names at once.
 //
 // The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
 func WithFence(
