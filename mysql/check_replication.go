@@ -138,6 +138,9 @@ func (c *checker) semiSync(r replication) checkup.Answer {
 		return c.writeNothing(checkup.Failure("no lock can be acquired: "+hangs, findReplica))
 	case alone:
 		return c.writeNothing(checkup.Warning(hangs+", and "+lossInFailover, findReplica))
+	case !isOn(r.waitsAlone):
+		return checkup.Warning("replication becomes asynchronous as soon as no replica is connected, "+
+			"so a primary that is cut off grants locks that its successor does not know", useSemiSync)
 	case timeout < advisedTimeout:
 		return checkup.Warning(fallback+", so a primary that is cut off soon grants locks that its successor does not know", useSemiSync)
 	case several(r.confirming), several(r.connected):

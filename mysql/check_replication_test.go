@@ -2,6 +2,7 @@ package mysql_test
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -16,12 +17,12 @@ import (
 )
 
 // startPrimary returns a server with a binary log and the tables.
-func startPrimary(t *testing.T) *testserver.MySQL {
+func startPrimary(t *testing.T, args ...string) *testserver.MySQL {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
 	t.Parallel()
-	s := testserver.StartMySQL(t, "--log-bin=binlog", "--server-id=1")
+	s := testserver.StartMySQL(t, append(args, "--log-bin=binlog", "--server-id=1")...)
 	migrate(t, s)
 	return s
 }
@@ -129,15 +130,62 @@ func TestTheStepsForReplicasKeepTheDataAndLast(t *testing.T) {
 	now().Require(t, "failover", alone)
 }
 
+func makeSemiSynchronous(t *testing.T, primary, replica *testserver.MySQL) {
+	t.Helper()
+	steps := testserver.Steps(t, checkup.Steps("docs/mysql.md#replicas"))
+	follow(primary, steps[0])
+	follow(replica, steps[1:3]...)
+	eventually(t, func() bool { return strings.HasSuffix(follow(primary, steps[3])[0], "|1") }, "the replica confirms commits")
+	follow(primary, steps[4])
+}
+
+func TestCheckWarnsOfAPrimaryThatWouldNotWaitForAMissingReplica(t *testing.T) {
+	s := startPrimary(t)
+	makeSemiSynchronous(t, s, s.StartReplica(t))
+	variable := "rpl_semi_sync_source_wait_no_replica"
+	if s.IsMariaDB() {
+		variable = "rpl_semi_sync_master_wait_no_slave"
+	}
+	s.Exec("SET GLOBAL " + variable + " = OFF")
+	f := check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "failover", isWarning, "as soon as no replica is connected")
+
+	// The plugin is installed already.
+	follow(s, regexp.MustCompile("`INSTALL [^`]*`").ReplaceAllString(testserver.Steps(t, f.Fix)[0], ""))
+	check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "failover", isOK, "waits for a replica")
+}
+
+func TestTheStepsAfterAFailoverLetTheFormerPrimaryCatchUp(t *testing.T) {
+	former := startPrimary(t, "--log-slave-updates")
+	defer former.Kill() // ends a commit that hangs
+	promoted := former.StartReplica(t, "--log-bin=binlog", "--log-slave-updates")
+	makeSemiSynchronous(t, former, promoted)
+	addForeignData(t, former)
+	eventually(t, func() bool {
+		rows, err := promoted.Try("SELECT id FROM orders")
+		return err == nil && len(rows) == 3
+	}, "the replica catches up")
+	for _, promotion := range []string{"STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = OFF"} {
+		promoted.Exec(promotion)
+	}
+
+	steps := testserver.Steps(t, checkup.Steps("docs/mysql.md#after-a-failover"))
+	follow(former, steps[0])
+	former.Restart()
+	check(t, mysql.NewLease, dial(t, former.DSN())).Require(t, "read-only", isFailure)
+	former.Replicate(promoted)
+	follow(former, steps[1])
+	makeSemiSynchronous(t, promoted, former)
+	check(t, mysql.NewLease, dial(t, promoted.DSN())).Require(t, "failover", isOK, "waits for a replica")
+	promoted.Exec("INSERT INTO orders VALUES (4)")
+	promoted.Exec("INSERT INTO orders VALUES (5)")
+	eventually(t, func() bool { return len(former.Strings("SELECT id FROM orders")) == 5 }, "the new rows arrive")
+}
+
 func TestCheckKeepsItsFindingsIfAReplicaStopsAnswering(t *testing.T) {
 	s := startPrimary(t)
 	replica, locker := s.StartReplica(t), open(t, mysql.NewLease, dial(t, s.DSN()))
 	defer s.Kill() // ends the commit that hangs
-	steps := testserver.Steps(t, checkup.Steps("docs/mysql.md#replicas"))
-	follow(s, steps[0])
-	follow(replica, steps[1:3]...)
-	eventually(t, func() bool { return strings.HasSuffix(follow(s, steps[3])[0], "|1") }, "the replica confirms commits")
-	follow(s, steps[4])
+	makeSemiSynchronous(t, s, replica)
 	replica.Pause()
 
 	ctx, cancel := context.WithCancel(t.Context())

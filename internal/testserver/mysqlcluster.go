@@ -45,17 +45,23 @@ func StartGalera(tb testing.TB) (first, second *MySQL) {
 func (s *MySQL) StartReplica(tb testing.TB, args ...string) *MySQL {
 	tb.Helper()
 	replica := StartMySQL(tb, append([]string{"--server-id=2", "--read-only"}, args...)...)
-	host, port := hostPort(s.Addr())
-	if !s.IsMariaDB() {
-		replica.Exec("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '" + host + "', SOURCE_PORT = " + port +
-			", SOURCE_USER = 'root', GET_SOURCE_PUBLIC_KEY = 1")
-		replica.Exec("START REPLICA")
-		return replica
-	}
-	replica.Exec("CHANGE MASTER TO MASTER_HOST = '" + host + "', MASTER_PORT = " + port + ", MASTER_USER = 'root'")
-	replica.Exec("START SLAVE")
-	s.await("Slaves_connected", "1")
+	replica.Replicate(s)
 	return replica
+}
+
+// Replicate makes s a replica of primary, from the start of that server's binary log.
+func (s *MySQL) Replicate(primary *MySQL) {
+	s.tb.Helper()
+	host, port := hostPort(primary.Addr())
+	if !s.IsMariaDB() {
+		s.Exec("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '" + host + "', SOURCE_PORT = " + port +
+			", SOURCE_USER = 'root', GET_SOURCE_PUBLIC_KEY = 1")
+		s.Exec("START REPLICA")
+		return
+	}
+	s.Exec("CHANGE MASTER TO MASTER_HOST = '" + host + "', MASTER_PORT = " + port + ", MASTER_USER = 'root'")
+	s.Exec("START SLAVE")
+	primary.await("Slaves_connected", "1")
 }
 
 // await waits until a status variable has a value.
