@@ -68,8 +68,8 @@ func Steps(section string) string {
 // AskAboutPromotion begins the fix for a primary that misses its replica. After a failover, the
 // wait for that replica is all that keeps the former primary from granting locks.
 func AskAboutPromotion(replica string) string {
-	return "first find out whether a " + replica + " was promoted; if so, stop this server, " +
-		"because there can be two holders if it accepts writes"
+	return "first find out whether a " + replica + " was promoted in place of this server; if so, stop this server, " +
+		"because there can be two holders if it accepts writes; if this server is the new primary, keep it running"
 }
 
 // SkipTrial returns a as the reason to leave the trial out, because it would do harm or fail for

@@ -74,8 +74,15 @@ func (open Open) asksFirstWhetherTheStandbyWasPromoted(t *testing.T) {
 	pair.WaitSynced()
 	pair.Promote()
 	awaitSenders(t, pair.Primary)
-	f := open.check(t, pair.Primary.URL()).Require(t, "failover", failure, "fix: first find out whether a standby was promoted")
+	f := open.check(t, pair.Primary.URL()).Require(t, "failover", failure, "fix: first find out whether a standby was promoted in place of this server")
 	require.Equal(t, []string{"f"}, follow(pair.Standby, "", testserver.Steps(t, f.Fix)[0]))
+	open.check(t, pair.Standby.URL()).Require(t, "trial", ok)
+
+	// A new primary that has inherited the setting gets the same finding, and must keep running.
+	setSystem(t, pair.Standby, "synchronous_standby_names", "walreceiver")
+	f = open.check(t, pair.Standby.URL()).Require(t, "failover", failure, "if this server is the new primary, keep it running")
+	follow(pair.Standby, "", testserver.Steps(t, f.Fix)[1:]...)
+	awaitSetting(t, pair.Standby, "synchronous_standby_names", "")
 	open.check(t, pair.Standby.URL()).Require(t, "trial", ok)
 }
 
