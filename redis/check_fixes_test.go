@@ -72,7 +72,7 @@ func (p *twins) replicate() {
 func (p *twins) follow(steps []string) {
 	for _, step := range steps {
 		p.Primary.Apply(step)
-		if strings.Contains(step, "**every**") || strings.Contains(step, "**each**") {
+		if strings.Contains(step, "**every**") || strings.Contains(step, "**each**") || strings.Contains(step, "its replicas") {
 			p.Replica.Apply(step)
 		}
 	}
@@ -119,6 +119,16 @@ func TestTheStepsForPersistenceSurviveAFailoverAndARestartAfterEach(t *testing.T
 	}
 }
 
+func TestTheFixForEvictionHoldsAfterAFailover(t *testing.T) {
+	t.Parallel()
+	first := testserver.StartRedisInUse(t, "repl-diskless-sync-delay 0", "maxmemory 1gb", "maxmemory-policy allkeys-lru")
+	p := twins{testserver.Pair{Primary: first, Replica: first.StartTwin()}, t}
+	p.replicate()
+	p.follow([]string{testlock.Check(t, open(t, dial(t, first.Addr()))).Require(t, "eviction", warning).Fix})
+	p.Primary.FailOver(p.Replica)
+	testlock.Check(t, open(t, dial(t, p.Replica.Addr()))).Require(t, "eviction", verified)
+}
+
 func TestTheFixForAFullServerKeepsTheDataAndLasts(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedisInUse(t, durableLines...)
@@ -138,6 +148,24 @@ func TestTheFixForAFailedRewriteKeepsTheDataAndLasts(t *testing.T) {
 	f := checkFinds(t, dial(t, s.Addr()), "warning persistence").Require(t, "persistence", warning, "has failed")
 	require.NoError(t, os.Remove(obstacle))
 	s.Follow(f.Fix)
+	checkFinds(t, dial(t, s.Addr()))
+}
+
+// If the first rewrite cannot even start, CONFIG SET fails and leaves the file off.
+func TestTheStepsForAFailedRewriteLeadBackToTurningTheFileOn(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedisInUse(t)
+	obstacle := filepath.Join(s.Dir(), "appendonlydir")
+	require.NoError(t, os.WriteFile(obstacle, nil, 0o600))
+	require.Error(t, dial(t, s.Addr()).ConfigSet(long(t), "appendonly", "yes").Err())
+	require.NoError(t, os.Remove(obstacle))
+
+	repair := strings.Join(testserver.Steps(t, "docs/redis.md#a-failed-rewrite"), "")
+	_, rest, _ := strings.Cut(repair, "go on with ")
+	var next int
+	_, err := fmt.Sscanf(rest, "step %d", &next)
+	require.NoError(t, err)
+	s.Follow(repair + strings.Join(testserver.Steps(t, "docs/redis.md#persistence")[next-1:], ""))
 	checkFinds(t, dial(t, s.Addr()))
 }
 

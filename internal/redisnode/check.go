@@ -42,7 +42,7 @@ type verdict func(message, fix string) checkup.Answer
 // setConfig returns the advice to change a setting for good. We never advise CONFIG REWRITE: it
 // copies modules and included users into the file, and the server then does not start again.
 func setConfig(setting string) string {
-	return "run `CONFIG SET " + setting + "`, and put `" + setting + "` into the server's start-up settings"
+	return "run `CONFIG SET " + setting + "` on the server and its replicas, and put `" + setting + "` into their start-up settings"
 }
 
 // notPlain matches what an ACL pattern, or a line for redis-cli, cannot contain literally.
@@ -107,14 +107,14 @@ func (e *Exam) refusal(unfit verdict) checkup.Answer {
 		fix = e.node.grant(e.needs.Prefix, "~PREFIX "+e.needs.Commands) + "; the user can then run scripts, and change every key with the prefix"
 	case strings.Contains(text, "NOREPLICAS"):
 		fix = checkup.AskAboutPromotion("replica") +
-			"; otherwise bring back the replicas that min-replicas-to-write asks for; with a lower number, a failover could lose more writes of all clients"
+			"; give the current primary the replicas that min-replicas-to-write asks for; with a lower number, a failover could lose more writes of all clients"
 	case strings.Contains(text, "OOM "):
 		size := "SIZE"
 		if used, err := strconv.ParseInt(e.info["used_memory"], 10, 64); err == nil {
 			limit, _ := strconv.ParseInt(e.config["maxmemory"], 10, 64)
 			size = fmt.Sprint((max(used, limit)>>20)*5/4+16, "mb")
 		}
-		fix = "delete data that nobody needs; or, only if the machine has that much memory to spare, " + setConfig("maxmemory "+size)
+		fix = "delete data that nobody needs; or, only if each machine has that much memory to spare, " + setConfig("maxmemory "+size)
 	}
 	a := unfit(message+": "+e.Refusal.Error(), fix)
 	if e.info["role"] == "" { // it tells nothing, probably for the same cause
