@@ -45,9 +45,9 @@ type Finding struct {
 	// Message says what was found, and what can happen because of it. The text may change.
 	Message string `json:"message"`
 	// Fix says what to change or to look up, and what a change costs other clients. It has the
-	// commands only for a simple change, such as a GRANT. For a change to the server's persistence
-	// or replication, it warns of the wrong way, and links to the section of the manual that has
-	// the steps. It is empty for [LevelOK].
+	// commands only for a simple change, such as a GRANT, or for the repair of fencelock's own
+	// tables. For a change to the server's persistence or replication, it warns of the wrong way,
+	// and links to the section of the manual that has the steps. It is empty for [LevelOK].
 	Fix string `json:"fix"`
 }
 

@@ -122,13 +122,8 @@ func checkVersion(s survey) checkup.Answer {
 const autoCompaction = "--auto-compaction-retention=1h"
 
 // spaceFix frees the space of the history. Auto-compaction alone would take an hour to free any.
-func spaceFix(a answer, lastCommand string) string {
-	const patiently = " --command-timeout=10m" // the default is 5 s
-	return fmt.Sprintf("run `etcdctl compact --physical %d%s; etcdctl defrag --cluster%[2]s%s`. ", a.status.Header.GetRevision(), patiently, lastCommand) +
-		"That drops the history of all keys, so watchers that lag must start again, and it blocks each member in turn. " +
-		"To make it last, add " + autoCompaction + " to the flags of each member, and restart them one at a time. " +
-		"If the current keys need the space, also raise --quota-backend-bytes"
-}
+var spaceFix = "compact and defragment, but not without a snapshot: that drops the history of all keys for good, " +
+	"and blocks each member in turn" + checkup.Steps("docs/consensus.md#a-full-database")
 
 // raises reports whether the status of a member has this alarm.
 func (a answer) raises(alarm pb.AlarmType) bool {
@@ -144,7 +139,7 @@ func checkAlarms(s survey) checkup.Answer {
 				"back up each member's data, and replace the member that `etcdctl alarm list` names, as etcd's manual says "+
 					"under Data Corruption; only then run `etcdctl alarm disarm`").SkipTrial()
 		case a.raises(pb.AlarmType_NOSPACE):
-			return checkup.Failure("the alarm NOSPACE is raised, so etcd grants no locks", spaceFix(a, "; etcdctl alarm disarm")).SkipTrial()
+			return checkup.Failure("the alarm NOSPACE is raised, so etcd grants no locks", spaceFix).SkipTrial()
 		}
 		v, _ := parseVersion(a.status.Version)
 		known = known || !v.before(version{3, 4, 0}) // the status of older ones has no alarms
@@ -166,7 +161,7 @@ func checkQuota(s survey) checkup.Answer {
 			return checkup.Answer{} // the finding alarms says so
 		case quota > 0 && float64(size) >= quotaWarning*float64(quota):
 			return checkup.Warning(fmt.Sprintf("%s has used %s of its quota of %s; at the quota, etcd grants no locks",
-				a.endpoint, mib(size), mib(quota)), spaceFix(a, ""))
+				a.endpoint, mib(size), mib(quota)), spaceFix)
 		}
 		largest, known = max(largest, size), known && quota != 0
 	}

@@ -3,8 +3,8 @@ package etcd_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -98,14 +98,24 @@ func etcdctl(t *testing.T, c *clientv3.Client, fix string) {
 	t.Helper()
 	commands := regexp.MustCompile("etcdctl ([^;`]*)").FindAllStringSubmatch(strings.ReplaceAll(fix, " --command-timeout=10m", ""), -1)
 	require.NotEmpty(t, commands, fix)
+	var status *clientv3.StatusResponse
 	for _, command := range commands {
 		var err error
 		switch args := strings.Fields(command[1]); {
-		case len(args) == 3 && args[0] == "compact" && args[1] == "--physical":
-			revision, _ := strconv.ParseInt(args[2], 10, 64)
-			_, err = c.Compact(long(t), revision, clientv3.WithCompactPhysical())
+		case command[1] == "snapshot save backup.db":
+			snapshot, openErr := c.Snapshot(long(t))
+			require.NoError(t, openErr)
+			_, err = io.Copy(io.Discard, snapshot)
+			require.NoError(t, snapshot.Close())
+		case command[1] == "endpoint status -w fields":
+			status, err = c.Status(long(t), c.Endpoints()[0])
+		case command[1] == "compact --physical REVISION":
+			require.NotNil(t, status, "no earlier command shows the revision")
+			_, err = c.Compact(long(t), status.Header.GetRevision(), clientv3.WithCompactPhysical())
 		case command[1] == "defrag --cluster":
 			_, err = c.Defragment(long(t), c.Endpoints()[0])
+		case command[1] == "alarm list":
+			_, err = c.AlarmList(long(t))
 		case command[1] == "alarm disarm":
 			_, err = c.AlarmDisarm(long(t), new(clientv3.AlarmMember))
 		case len(args) == 6 && strings.HasPrefix(command[1], "role grant-permission --prefix ROLE readwrite "):
@@ -140,7 +150,8 @@ func TestTheFixForAServerThatFillsUpKeepsItsData(t *testing.T) {
 	}
 	found := testlock.Check(t, l)
 	found.RequireOnly(t, "warning quota")
-	etcdctl(t, c, found.Require(t, "quota", warning, "of 16.0 MiB", "history", "blocks").Fix)
+	stepsOf := func(f fencelock.Finding) string { return strings.Join(testserver.Steps(t, f.Fix), "") }
+	etcdctl(t, c, stepsOf(found.Require(t, "quota", warning, "of 16.0 MiB", "history", "blocks")))
 	testlock.Check(t, l).RequireOnly(t)
 
 	for i := 0; fill(500<<10) == nil; i++ {
@@ -148,7 +159,7 @@ func TestTheFixForAServerThatFillsUpKeepsItsData(t *testing.T) {
 	}
 	found = testlock.Check(t, l)
 	found.RequireOnly(t, "unknown trial", "failure alarms")
-	fix := found.Require(t, "alarms", failure, "NOSPACE", "history", "blocks").Fix
+	fix := stepsOf(found.Require(t, "alarms", failure, "NOSPACE", "history", "blocks"))
 	etcdctl(t, c, fix)
 	require.NoError(t, l.Close(long(t)))
 
