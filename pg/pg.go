@@ -22,7 +22,7 @@
 //
 // Each name has a counter in the table fencelock_locks. A token is the server's clock in microseconds, or one more than the
 // counter if that is higher. So tokens keep rising even if a failover loses the counter, unless the clock of the new server
-// is behind the last grant. Locks of NewAdvisory and NewRow do not need the clock for this after a crash, see token.go. If the
+// is behind the last grant. Locks of NewAdvisory and NewRow do not need the clock for this after a crash. If the
 // server loses a commit that it has acknowledged, there may be two holders, and the later one has the higher token. With
 // fsync=off, every crash of the machine can lose commits.
 //

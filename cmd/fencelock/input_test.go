@@ -205,6 +205,7 @@ func TestTheTLSParametersOfOtherClientsAreRefused(t *testing.T) {
 		"mysql://u@NOBODY/x?tls=true&cacert=ca.pem":     "SSL_CERT_FILE",
 		"redis://NOBODY?ssl=true":                       "rediss://",
 		"rediss+cluster://NOBODY?ssl_cert_reqs=require": "rediss://",
+		"rediss://NOBODY?ssl_cert_reqs=none":            "skip_verify=true",
 		"redis+sentinel://NOBODY/m?tls=true":            "rediss://",
 		"etcd://NOBODY?cacert=ca.pem":                   "etcds://",
 		"zk://NOBODY?ssl=true":                          "zks://",

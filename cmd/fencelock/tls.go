@@ -51,7 +51,7 @@ var foreignTLS = regexp.MustCompile(`(?i)^((use|require|enabled?)?[_-]?(ssl|tls)
 
 // tlsAdvice says for each scheme how its servers get TLS.
 var tlsAdvice = map[string]string{
-	"redis":    "begin the URL with rediss://, and name a private CA in the variable SSL_CERT_FILE",
+	"redis":    "begin the URL with rediss://, and name a private CA in the variable SSL_CERT_FILE; skip_verify=true accepts any certificate, even a forged one",
 	"postgres": "write sslmode=verify-full, and name a private CA with sslrootcert=FILE",
 	"mysql":    "write tls=true, and name a private CA in the variable SSL_CERT_FILE",
 	"etcd":     "begin the URL with etcds://, which takes cacert, cert and key",
