@@ -137,13 +137,15 @@ torture: servers
 torture-mustfail: servers
 	go -C internal/torture test -v -count=1 -timeout 0 -run TestSabotage .
 
-# Fuzzes the code that parses lock names and replies of servers: make fuzz FUZZTIME=1m
-FUZZTIME := 10s
+# Fuzzes the code that parses lock names and replies of servers: make fuzz FUZZTIME=1000000x
+# The budget counts runs, because Go 1.26 can report the end of a duration as a failure
+# (go.dev/issue/75804). Without a limit, minimizing one input could use up the budget.
+FUZZTIME := 150000x
 fuzz:
 	@failed=0; for p in redis redlock internal/redisnode mysql etcd zk; do \
 	  listed=$$(go test -list '^Fuzz' ./$$p) || { echo "$$listed"; failed=1; }; \
 	  for f in $$(echo "$$listed" | grep ^Fuzz); do \
-	    go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZTIME) ./$$p || failed=1; \
+	    go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x ./$$p || failed=1; \
 	  done; \
 	done; exit $$failed
 

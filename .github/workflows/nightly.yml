@@ -48,7 +48,7 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make "$PART" FUZZTIME=1m
+      - run: make "$PART" FUZZTIME=1000000x
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
