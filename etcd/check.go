@@ -122,8 +122,8 @@ func checkVersion(s survey) checkup.Answer {
 const autoCompaction = "--auto-compaction-retention=1h"
 
 // spaceFix frees the space of the history. Auto-compaction alone would take an hour to free any.
-var spaceFix = "compact and defragment, but not without a snapshot: that drops the history of all keys for good, " +
-	"and blocks each member in turn" + checkup.Steps("docs/consensus.md#a-full-database")
+var spaceFix = "take a snapshot, and only then compact and defragment; compacting drops the history of all keys for good, " +
+	"and defragmenting blocks each member in turn" + checkup.Steps("docs/consensus.md#a-full-database")
 
 // raises reports whether the status of a member has this alarm.
 func (a answer) raises(alarm pb.AlarmType) bool {
