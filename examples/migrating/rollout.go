@@ -24,6 +24,8 @@ type oldLocker func(ctx context.Context, name string) (oldLock, error)
 // withBoth is the code of the first roll-out. It calls work at most once, while it holds the old
 // lock and the new one. If locker used the key of the old lock, the call would wait for itself.
 //
+// name must be the whole key of the old lock, or the call does not exclude the old instances.
+//
 // The old lock is not renewed during the work. If your old code extends it, go on doing so.
 //
 // opts are for the new lock, such as Wait(0) if the old code makes one attempt. If the old code
