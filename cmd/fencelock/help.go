@@ -104,6 +104,9 @@ cannot be reached is an error at once. With --wait, fencelock also waits for the
 With --try --wait 1m, it retries for up to a minute if the server cannot be reached. If
 somebody else holds the lock, it gives up at once.
 
+Names. A space, quote or carriage return at either end of --name or --prefix makes a different
+lock. fencelock warns about that, unless you pass --quiet, but it does not correct the name.
+
 Environment. A script without #! runs through sh. The program finds the name of the lock in
 FENCELOCK_NAME and its token in FENCELOCK_TOKEN. The token is a number that is higher each time
 somebody gets the lock. FENCELOCK_ON is removed if it contains a password.
@@ -144,7 +147,8 @@ no setting. Give it the URL, --prefix and --ttl that your jobs use.
 
 Each finding has a level, an id, what can happen, and the fix:
 
-   failure   locks do not work, or there can be two holders although nothing has crashed
+   failure   locks do not work, or allow two holders although nothing has crashed; or the
+             account may not use the names that begin with fencelock-check/
    warning   a crash, a failover or a full server can lose a lock or a fence, or waiting is slow
    unknown   the server does not tell; the fix says what to look up
    ok        verified
@@ -170,6 +174,8 @@ object as that of "fencelock status".
 The list is no snapshot, because it is read page by page. The table is sorted by name within each
 10,000 rows. SQL and ZooKeeper store a very long name shortened, and such a name is marked.
 
+` + aboutQuotes + `
+
 The exit code is 0, also if no lock is held. It is 69 if the server does not answer, and 64 for
 kube://, mysql+advisory:// and mysql+row://, which cannot list their locks.`
 
@@ -180,7 +186,11 @@ answer.
 "fencelock run", the program is fencelock itself. "holder" is missing if the server does not
 know it. "since" is the time at which the holder got the lock, by the clock of
 the server. With --json, the token is a string, because it can have more digits than some
-programs keep in a number.`
+programs keep in a number.
+
+` + aboutQuotes
+
+const aboutQuotes = `Without --json, a name or a holder that is not plain text is printed in quotes, with escapes.`
 
 const aboutRelease = `Takes the lock away from its holder and prints the new status. Then the lock is free, or the
 next one who has waited for it holds it.
@@ -191,7 +201,10 @@ third of its --ttl. You do not need this command for a holder that has died. Its
 free when its --ttl is over.
 
 Somebody else may get the lock between your look at the status and this command. With
---token, only the holder that you have seen loses the lock.`
+--token, only the holder that you have seen loses the lock.
+
+If nobody holds the lock, the command says so on the standard error, and exits with 0. It also
+exits with 0 if the holder does not match --token and keeps the lock, so read the printed status.`
 
 const aboutAdmit = `Call it before you read a file that you will replace. From then on, "fencelock replace" with a
 lower token cannot change the file, even if it has already begun. Otherwise an earlier holder
