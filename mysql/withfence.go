@@ -79,6 +79,10 @@ func IdleTimeout(d time.Duration) fencelock.Option {
 // needs a pool of its own if a transaction takes that long, if the pool has only two connections,
 // or if you fence many names, or the tables of many tenants, at once.
 //
+// Calls with one name and token for different tenants can take about half of the pool, or any
+// number of connections if the pool has no limit. To give each tenant two connections of its own
+// instead, name the tenant's database in [TablePrefix].
+//
 // The options fencelock.Prefix, [TablePrefix], [Isolation], [Strict] and [IdleTimeout] are allowed.
 func WithFence(ctx context.Context, db *sql.DB, name string, t fencelock.Token, fn func(tx *sql.Tx) error, opts ...fencelock.Option) error {
 	f, err := newFencedTx(db, name, t, fn, opts)

@@ -56,6 +56,9 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // needs a pool of its own if a transaction takes that long, if the pool has only two connections,
 // or if you fence many names, or the tables of many tenants, at once.
 //
+// Calls with one name and token for different tenants can take about half of the pool. To give each
+// tenant two connections of its own instead, pass the tenant's [Schema].
+//
 // The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
 func WithFence(
 	ctx context.Context, pool *pgxpool.Pool, name string, token fencelock.Token, fn func(tx pgx.Tx) error, opts ...fencelock.Option,

@@ -32,7 +32,8 @@ import (
 //
 // Each call is a command of its own, and the client's hooks get the values of its ctx. The Fences
 // of a client leave a part of its pool free, so a call may wait for its turn: until its ctx ends,
-// or, without a deadline, until the server stops replying. See docs/redis.md#many-calls-at-once.
+// or, without a deadline, until the server stops replying. The client's timeouts do not limit that
+// wait on a slow server, so give the ctx a deadline. See docs/redis.md#many-calls-at-once.
 //
 // In a cluster and behind a sharding proxy, the data must be on the shard of the fence. So put the
 // hash tag of the data into the name of the lock and the fence: "{tenant}:item" for the key

@@ -7,8 +7,9 @@
 //	...
 //	locker, err := pgsql.NewLease(db, schema)
 //	...
-//	err = fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) error {
-//		return pgsql.WithFence(ctx, db, id, token, func(tx *sql.Tx) error { ... }, schema)
+//	name := "invoices/" + id
+//	err = fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+//		return pgsql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error { ... }, schema)
 //	})
 //
 // The tables and statements are those of package pg. So the leases of the two packages exclude each

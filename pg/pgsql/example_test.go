@@ -35,8 +35,9 @@ func Example() {
 	}()
 
 	const id = "2026-11"
-	err = fencelock.WithLock(ctx, locker, id, func(ctx context.Context, token fencelock.Token) error {
-		return pgsql.WithFence(ctx, db, id, token, func(tx *sql.Tx) error {
+	const name = "invoices/" + id
+	err = fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+		return pgsql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error {
 			_, failure := tx.ExecContext(ctx, `UPDATE invoices SET paid = total WHERE id = $1`, id)
 			return failure
 		})

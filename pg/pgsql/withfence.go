@@ -46,6 +46,10 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // needs a pool of its own if a transaction takes that long, if the pool has only two connections,
 // or if you fence many names, or the tables of many tenants, at once.
 //
+// Calls with one name and token for different tenants can take about half of the pool, or any
+// number of connections if the pool has no limit. To give each tenant two connections of its own
+// instead, pass the tenant's [Schema].
+//
 // The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
 func WithFence(
 	ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(tx *sql.Tx) error, opts ...fencelock.Option,
