@@ -53,9 +53,15 @@ if value then
     redis.call('DEL', queue) -- a client that uses SET NX has the lock, and will not pass it on
     return 'held ' .. left .. ' ' .. value
   end
-  if mode ~= 'reserve' and (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) == 0 then return 'unheard ' .. left .. ' ' .. value end
+  local queueTTL = 60000 -- those who wait ask much more often
+  if mode ~= 'reserve' and (redis.pcall('PUBSUB', 'NUMSUB', channel)[2] or 0) == 0 then
+    -- A former primary cannot see a subscription on the new one, so it must not answer. It refuses
+    -- this write with READONLY, which makes the client reconnect.
+    redis.call('PEXPIRE', queue, queueTTL)
+    return 'unheard ' .. left .. ' ' .. value
+  end
   local place = redis.call('LPOS', queue, entry) or redis.call('RPUSH', queue, entry) - 1
-  redis.call('PEXPIRE', queue, 60000) -- those who wait ask much more often
+  redis.call('PEXPIRE', queue, queueTTL)
   if silent and string.sub(silent, 1, 32) == attempt then redis.call('HDEL', state, 'silent') end -- see share.lua
   if string.sub(value, -1) ~= '+' then redis.call('APPEND', lock, '+') end -- tells release.lua that somebody is waiting
   return 'queued ' .. left .. ' ' .. place .. ' ' .. value

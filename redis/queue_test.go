@@ -520,6 +520,22 @@ func TestWaitersListenAgainAfterEachFailover(t *testing.T) {
 	}
 }
 
+// An idle connection still leads to the former primary, which cannot see a new subscription.
+func TestAFormerPrimaryDoesNotStopAWaiterFromListening(t *testing.T) {
+	t.Parallel()
+	servers, byName := namedPair(t)
+	holder, waiter := open(t, dial(t, "redis", byName)), open(t, dial(t, "redis", byName))
+	lock := acquire(t, holder, "n")
+	_, err := waiter.TryAcquire(long(t), "n") // opens the connection
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	servers.failOver(t)
+
+	got := wants(t, servers.Primary, waiter, "n")
+	require.Contains(t, servers.Primary.Do("LINDEX", queueOf("fencelock/n"), "-1"), " listen ")
+	release(t, lock)
+	release(t, receive(t, got))
+}
+
 // pair is a primary and its replica behind a name that always leads to the primary.
 type pair struct {
 	*testserver.Pair
