@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/zk"
 )
@@ -96,7 +97,14 @@ func TestWaitingReadersLearnTheNextHolderFromFewListings(t *testing.T) {
 	c := client(t, z.Addr())
 	first := acquire(t, open(t, one(z), fencelock.Holder("first")), name)
 	next := wants(t, c, open(t, one(z), fencelock.Holder("second")), name)
-	third := wants(t, c, open(t, one(z)), name) // the readers watch this one, and it does not change
+	// The readers watch this writer, so it must wait for the whole test. On a slow server, that
+	// outlasts the deadline of wants.
+	writer, third := open(t, one(z)), make(chan testlock.Result, 1)
+	go func() {
+		lock, err := writer.Acquire(t.Context(), name)
+		third <- testlock.Result{Lock: lock, Err: err}
+	}()
+	eventually(t, func() bool { return len(queue(t, c, name)) == 3 }, "the writer queues")
 	var listings, reads atomic.Int32
 	l := open(t, one(z), fencelock.TTL(12*time.Second), tap(func(op uint32) bool {
 		switch op {
