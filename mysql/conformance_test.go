@@ -42,6 +42,11 @@ func otherSettings(c *driver.Config) {
 func leases(t *testing.T, set func(*driver.Config)) locktest.Backend {
 	b, server := backend(t, "lease", set)
 	b = leasesAt(b, server)
+	if !testing.Short() {
+		// The suite needs a TTL of ten times a request. With the race detector on two cores, its
+		// full load makes a request take up to 0.4 s.
+		b.TTL = 4 * time.Second
+	}
 	held := b.Residue
 	b.Residue = func(t testing.TB) []string { // processes that are killed would stay in the queue
 		return append(held(t), server.Strings("SELECT CONCAT('queue of ', name) FROM fencelock_locks WHERE queue <> ''")...)
