@@ -35,12 +35,12 @@ func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id s
 	})
 }
 
-func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id string, amount int64) (err error) {
-	tx, err := db.BeginTx(ctx, nil)
+func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id string, amount int64) error {
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, end(tx, err)) }()
+	defer tx.Rollback() //nolint:errcheck // does nothing after Commit
 	version, err := mysql.TxLock(ctx, tx, "invoices/"+id) // the first statement of the transaction
 	if err != nil {
 		return err
@@ -50,12 +50,8 @@ func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id string, amount int64)
 		return err
 	}
 	_, err = tx.ExecContext(ctx, `UPDATE invoices SET total = ?, version = ? WHERE id = ?`, total+amount, int64(version), id)
-	return err
-}
-
-func end(tx *sql.Tx, err error) error {
 	if err != nil {
-		return tx.Rollback()
+		return err
 	}
 	return tx.Commit()
 }
