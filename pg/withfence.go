@@ -2,12 +2,10 @@ package pg
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
@@ -63,74 +61,15 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 func WithFence(
 	ctx context.Context, pool *pgxpool.Pool, name string, token fencelock.Token, fn func(tx pgx.Tx) error, opts ...fencelock.Option,
 ) error {
-	fenced, err := pgstore.NewFencedTx("pg.WithFence", name, token, opts, isolationKey)
+	call, err := pgstore.NewFenceCall("pg.WithFence", name, token, opts, isolationKey)
 	if err != nil {
 		return err
 	}
-	if pool == nil || fn == nil {
-		return errors.New("fencelock: pg.WithFence: the pool or the function is nil")
-	}
-	level, _ := fenced.Options.Own(isolationKey).(pgx.TxIsoLevel)
-	switch level {
-	case "", pgx.ReadUncommitted, pgx.ReadCommitted, pgx.RepeatableRead, pgx.Serializable:
-	default:
-		return fmt.Errorf("fencelock: pg.WithFence: option Isolation(%q) is no isolation level; use a constant such as pgx.Serializable", level)
-	}
-	leave, err := pgstore.AwaitTurn(ctx, &fenced, pool, int(pool.Stat().MaxConns()))
+	run, err := newRunner(pool, fn, call.Tx.Options)
 	if err != nil {
-		return err
+		return fmt.Errorf("fencelock: pg.WithFence: %w", err)
 	}
-	defer leave()
-	c, err := pool.Acquire(ctx)
-	if err != nil {
-		return fenced.Failed(ctx, "begin", err)
-	}
-	defer c.Release()
-	err = runFenced(ctx, c.Conn(), fenced, level, fn)
-	if pgstore.IsReadOnly(err) { // after a failover, the pool would keep its connections to the former primary
-		_ = c.Conn().Close(ctx)
-	}
-	return err
-}
-
-// runFenced sends the admission with BEGIN, and the last check with COMMIT.
-func runFenced(ctx context.Context, c *pgx.Conn, fenced pgstore.FencedTx, level pgx.TxIsoLevel, fn func(pgx.Tx) error) error {
-	id, err := fenced.Begin(ctx, batcher{c}, string(level))
-	tx := newFencedTx(ctx, c, id)
-	if err != nil {
-		if c.PgConn().TxStatus() != 'I' { // the pool would close a connection in a transaction
-			_ = pgstore.Rollback(ctx, tx.Rollback)
-		}
-		return err
-	}
-	return fenced.RunAdmitted(ctx, ownTx{unprepared{tx}, tx}, id, func() error { return fn(tx) })
-}
-
-// ownTx implements pgstore.AdmittedTx.
-type ownTx struct {
-	pgstore.Querier
-	tx pgx.Tx
-}
-
-// Commit reports it if ctx has ended just before COMMIT would have been sent.
-func (t ownTx) Commit(ctx context.Context) error {
-	err := t.tx.Commit(ctx)
-	if err == nil {
-		return nil
-	}
-	if pgconn.SafeToRetry(err) && errors.Is(err, ctx.Err()) {
-		return fmt.Errorf("%w: %w", pgstore.ErrNotSent, err)
-	}
-	return err
-}
-
-func (t ownTx) Rollback(ctx context.Context) error { return t.tx.Rollback(ctx) }
-func (t ownTx) IsEnded(err error) bool             { return errors.Is(err, pgx.ErrTxClosed) }
-func (t ownTx) IsBroken() bool                     { return t.tx.Conn().IsClosed() }
-
-func (t ownTx) IsReady() bool {
-	c := t.tx.Conn().PgConn()
-	return !c.IsClosed() && !c.IsBusy() && c.TxStatus() == 'T'
+	return pgstore.WithFence(ctx, call, pool, int(pool.Stat().MaxConns()), run)
 }
 
 const isolationKey option.Key = "pg.Isolation"

@@ -2,11 +2,9 @@ package pgstore
 
 import (
 	"context"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
-
-	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
 // This file lets the fence of WithFence travel with BEGIN and COMMIT, for a client that can send a
@@ -79,39 +77,20 @@ type Batcher interface {
 	Batch(ctx context.Context, title string, calls ...Call) error
 }
 
-// Begin begins a transaction, admits the token and returns the ID of the transaction. level is an
-// isolation level in SQL, or empty. After an error, the caller must roll back.
-func (f FencedTx) Begin(ctx context.Context, c Batcher, level string) (id string, err error) {
+// Begin begins a transaction, takes the first step and returns the ID of the transaction. level is
+// an isolation level in SQL, or empty. After an error, the caller must roll back.
+func (g GuardedTx) Begin(ctx context.Context, c Batcher, level string) (id string, err error) {
 	begin := "BEGIN"
 	if level != "" {
 		begin += " ISOLATION LEVEL " + level
 	}
-	admission := upsert
-	if f.fence.Strict {
-		admission = strictUpsert
-	}
-	key := f.fence.Prefix + f.name
-	wait, idle := f.fence.limits()
-	err = c.Batch(ctx, begin,
-		Call{SQL: begin},
-		Call{SQL: string(setLimits), Args: []any{strconv.FormatInt(wait, 10) + "ms", idle}},
-		Call{
-			SQL:  f.fence.Tables.SQL(admission),
-			Args: []any{Key(key), sqlkit.Label(key), int64(f.token)},
-			Row:  func(row Scanner) error { return row.Scan(&id, nil) },
-		},
-		Call{SQL: ""}, // replaces the portal of the upsert, which would keep its snapshot
-	)
-	switch {
-	case err != nil && Code(err) == "":
-		return "", f.Failed(ctx, "begin", err)
-	case err != nil:
-		return "", withContext(ctx, admissionFailed(f.name, err))
-	case id == "":
-		f.fence.Tx = c
-		return "", withContext(ctx, f.fence.refusal(ctx, f.name, f.token))
-	}
-	return id, nil
+	return g.first.beginAndEnter(ctx, c, begin)
+}
+
+// beginWith sends the statement begin and calls in one batch. Its empty statement replaces the
+// portal of the last call, which would keep its snapshot.
+func beginWith(ctx context.Context, c Batcher, begin string, calls ...Call) error {
+	return c.Batch(ctx, begin, slices.Concat([]Call{{SQL: begin}}, calls, []Call{{SQL: ""}})...)
 }
 
 // CommitAdmitted commits the transaction that has this ID, and fails in any other.
@@ -120,7 +99,7 @@ func CommitAdmitted(ctx context.Context, c Batcher, id string) error {
 	return c.Batch(ctx, commit, Call{SQL: string(requireID), Args: []any{id}}, Call{SQL: commit})
 }
 
-// AdmittedTx is a transaction from [FencedTx.Begin], whose Commit calls [CommitAdmitted].
+// AdmittedTx is a transaction from [GuardedTx.Begin], whose Commit calls [CommitAdmitted].
 type AdmittedTx interface {
 	Tx
 
@@ -129,18 +108,18 @@ type AdmittedTx interface {
 	IsReady() bool
 }
 
-// RunAdmitted is [FencedTx.Run] for a transaction that has been admitted.
-func (f FencedTx) RunAdmitted(ctx context.Context, tx AdmittedTx, id string, fn func() error) error {
+// RunAdmitted is [GuardedTx.Run] for a transaction that has been admitted.
+func (g GuardedTx) RunAdmitted(ctx context.Context, tx AdmittedTx, id string, fn func() error) error {
 	defer func() { _ = Rollback(ctx, tx.Rollback) }()
-	if err := f.call(ctx, tx, fn); err != nil {
+	if err := g.call(ctx, tx, fn); err != nil {
 		return err
 	}
 	// If the transaction may be over, we ask first. Once COMMIT is sent, a connection that has ended
 	// means an unknown outcome. Without an idle time of ours, the server may have any.
-	if !tx.IsReady() || time.Since(f.began) >= f.fence.idle/2 {
-		if err := f.checkSame(ctx, tx, id); err != nil {
+	if !tx.IsReady() || time.Since(g.began) >= g.fence.idle/2 {
+		if err := g.checkSame(ctx, tx, id); err != nil {
 			return err
 		}
 	}
-	return f.commit(ctx, tx)
+	return g.commit(ctx, tx)
 }

@@ -2,229 +2,86 @@ package pgstore
 
 import (
 	"context"
-	"database/sql/driver"
-	"errors"
-	"fmt"
-	"io"
-	"net"
-	"slices"
-	"time"
+	"strconv"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-const (
-	strictKey option.Key = "pg.Strict"
-	idleKey   option.Key = "pg.IdleTimeout"
-)
+const strictKey option.Key = "pg.Strict"
 
 // Strict is the option pg.Strict.
 func Strict() fencelock.Option { return func(s *option.Set) { s.Put(strictKey, true) } }
 
-// IdleTimeout is the option pg.IdleTimeout.
-func IdleTimeout(d time.Duration) fencelock.Option { return func(s *option.Set) { s.Put(idleKey, d) } }
-
-// longestIdle leaves room for AdmitWait in the server's timeouts, which are milliseconds in an int32.
-const longestIdle = 24 * 24 * time.Hour
-
-// rollbackWait limits a rollback. A client that gives up closes the connection, which has the same
-// effect.
-const rollbackWait = time.Second
-
-// hasID returns whether $1 is the ID of this transaction. FOR UPDATE locks nothing here, but keeps
-// Pgpool-II from asking a standby.
-const hasID Statement = `SELECT (pg_current_xact_id_if_assigned()::text = $1::text) IS TRUE FOR UPDATE`
-
-var errEndedEarly = errors.New("the function has ended the transaction and may have committed it, and later writes were not fenced; " +
-	"leave COMMIT and ROLLBACK to WithFence")
-
-// ErrNotSent says that Tx.Commit has failed before it sent COMMIT.
-var ErrNotSent = errors.New("COMMIT was not sent")
-
-// Tx is a transaction that WithFence has begun.
-type Tx interface {
-	Querier
-
-	// Commit may return an error that matches [ErrNotSent].
-	Commit(ctx context.Context) error
-
-	// Rollback does nothing if the transaction has ended.
-	Rollback(ctx context.Context) error
-
-	// IsEnded reports whether a method has returned err because Commit or Rollback had been called.
-	IsEnded(err error) bool
-
-	// IsBroken reports whether the connection has ended, if the client tells.
-	IsBroken() bool
+// FenceCall is a call of WithFence whose arguments have been checked.
+type FenceCall struct {
+	Tx    GuardedTx
+	token fencelock.Token
 }
 
-// FencedTx is a call of WithFence whose arguments have been checked.
-type FencedTx struct {
-	// Options has the client's own option for the isolation level.
-	Options option.Set
+// NewFenceCall checks the arguments of WithFence. function is its name for errors, and isolation is
+// the key of its option for the isolation level.
+func NewFenceCall(function, name string, token fencelock.Token, opts []fencelock.Option, isolation option.Key) (FenceCall, error) {
+	tx, err := newGuardedTx(function, name, option.ForNames, opts, strictKey, isolation)
+	if err != nil {
+		return FenceCall{}, err
+	}
+	tx.fence.Strict = tx.Options.Own(strictKey) != nil
+	return FenceCall{tx, token}, sqlkit.CheckToken(name, token)
+}
 
-	fence Fence
-	name  string
+// WithFence waits for the turn of the call on pool, and then runs its transaction.
+func WithFence[P any](ctx context.Context, call FenceCall, pool *P, maxConns int, run Runner) error {
+	tx := call.Tx
+	turn, err := sqlkit.AwaitTurn(ctx, pool, maxConns, tx.fence.Tables.SQL("fencelock_fences"), tx.fence.Prefix+tx.name, call.token)
+	if err != nil {
+		return tx.Failed(ctx, "begin", err)
+	}
+	defer turn.Leave()
+	return run(ctx, tx.guardedBy(admitStep{tx, call.token, turn}))
+}
+
+// admitStep is the first step of WithFence: it admits the token.
+type admitStep struct {
+	GuardedTx
 	token fencelock.Token
 	turn  *sqlkit.Turn
-	began time.Time // before the first request, so the transaction has not been idle for longer
 }
 
-// NewFencedTx checks the arguments of WithFence. function is its name for errors, and isolation is
-// the key of its option for the isolation level.
-func NewFencedTx(function, name string, token fencelock.Token, opts []fencelock.Option, isolation option.Key) (FencedTx, error) {
-	set, err := lease.Options(function, option.ForNames, opts, slices.Concat(OptionKeys, []option.Key{strictKey, idleKey, isolation})...)
-	if err != nil {
-		return FencedTx{}, err
+func (g admitStep) enter(ctx context.Context, tx Querier) (id string, err error) {
+	g.fence.Tx = tx
+	if id, err = g.fence.admit(ctx, g.name, g.token); err != nil {
+		return "", err
 	}
-	if err = lease.CheckName(name); err != nil {
-		return FencedTx{}, err
-	}
-	if err = sqlkit.CheckToken(name, token); err != nil {
-		return FencedTx{}, err
-	}
-	idle, given := set.Own(idleKey).(time.Duration)
-	if !given {
-		idle = sqlkit.DefaultIdleTimeout
-	}
-	if idle < 0 || idle > longestIdle {
-		return FencedTx{}, fmt.Errorf("fencelock: %s: option IdleTimeout(%v) must be between 0 and %v", function, idle, longestIdle)
-	}
-	tables, err := TablesOf(set)
-	if err != nil {
-		return FencedTx{}, fmt.Errorf("fencelock: %s: %w", function, err)
-	}
-	fence := Fence{Tables: tables, Prefix: set.Prefix, Strict: set.Own(strictKey) != nil, idle: idle}
-	return FencedTx{Options: set, fence: fence, name: name, token: token}, nil
+	g.turn.Admitted()
+	return id, nil
 }
 
-// AwaitTurn is [sqlkit.AwaitTurn] for f. It comes before the first request of f.
-func AwaitTurn[P any](ctx context.Context, f *FencedTx, pool *P, maxConns int) (leave func(), err error) {
-	f.turn, err = sqlkit.AwaitTurn(ctx, pool, maxConns, f.fence.Tables.SQL("fencelock_fences"), f.fence.Prefix+f.name, f.token)
-	if err != nil {
-		return nil, f.Failed(ctx, "begin", err)
+func (g admitStep) beginAndEnter(ctx context.Context, c Batcher, begin string) (id string, err error) {
+	admission := upsert
+	if g.fence.Strict {
+		admission = strictUpsert
 	}
-	f.began = time.Now()
-	return f.turn.Leave, nil
-}
-
-// Run admits the token in tx, calls fn and commits. It ends tx in any case, also after a panic.
-func (f FencedTx) Run(ctx context.Context, tx Tx, fn func() error) error {
-	defer func() { _ = Rollback(ctx, tx.Rollback) }()
-	f.fence.Tx = tx
-	id, err := f.fence.admit(ctx, f.name, f.token)
-	if err != nil {
-		return withContext(ctx, err)
-	}
-	if err = f.call(ctx, tx, fn); err != nil {
-		return err
-	}
-	if err = f.checkSame(ctx, tx, id); err != nil {
-		return err
-	}
-	return f.commit(ctx, tx)
-}
-
-// Rollback calls rollback with a limit of its own, even if ctx has ended.
-func Rollback(ctx context.Context, rollback func(context.Context) error) error {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackWait)
-	defer cancel()
-	return rollback(limited)
-}
-
-// call returns the error of fn. It adds to it only if that is how fn has noticed the idle timeout.
-// The error could also be about another connection, so a rollback has to confirm that ours has ended.
-func (f FencedTx) call(ctx context.Context, tx Tx, fn func() error) error {
-	f.turn.Admitted()
-	err := fn()
-	if err == nil || !f.mayHaveIdled(ctx) || !isDisconnect(err) {
-		return err
-	}
-	if failure := Rollback(ctx, tx.Rollback); failure == nil || tx.IsEnded(failure) {
-		return err
-	}
-	return f.idledOut(err)
-}
-
-// checkSame makes sure that tx is still the transaction that was admitted, which has this ID.
-// It also finds one that has failed or timed out. If we left that to COMMIT, we could not tell it
-// from a lost reply with every client.
-func (f FencedTx) checkSame(ctx context.Context, tx Tx, id string) error {
-	var same bool
-	err := QueryRow(ctx, tx, string(hasID), []any{id}, &same)
+	key := g.fence.Prefix + g.name
+	wait, idle := g.fence.limits()
+	err = beginWith(ctx, c, begin,
+		Call{SQL: string(setLimits), Args: []any{strconv.FormatInt(wait, 10) + "ms", idle}},
+		Call{
+			SQL:  g.fence.Tables.SQL(admission),
+			Args: []any{Key(key), sqlkit.Label(key), int64(g.token)},
+			Row:  func(row Scanner) error { return row.Scan(&id, nil) },
+		},
+	)
 	switch {
-	case err == nil && same:
-		return nil
-	case err == nil:
-		err = errEndedEarly
-	case tx.IsEnded(err) && ctx.Err() == nil:
-		err = fmt.Errorf("%w: %w", errEndedEarly, err)
-	case f.mayHaveIdled(ctx) && (isDisconnect(err) || tx.IsBroken()):
-		err = f.idledOut(err)
+	case err != nil && Code(err) == "":
+		return "", g.Failed(ctx, "begin", err)
+	case err != nil:
+		return "", withContext(ctx, admissionFailed(g.name, err))
+	case id == "":
+		g.fence.Tx = c
+		return "", withContext(ctx, g.fence.refusal(ctx, g.name, g.token))
 	}
-	return f.Failed(ctx, "commit", err)
-}
-
-func (f FencedTx) mayHaveIdled(ctx context.Context) bool {
-	return ctx.Err() == nil && f.fence.idle > 0 && time.Since(f.began) >= f.fence.idle
-}
-
-func (f FencedTx) idledOut(err error) error {
-	return fmt.Errorf("%w; the server has probably ended the transaction because it was idle for %v; "+
-		"keep slow work out of the function, or raise IdleTimeout", err, f.fence.idle)
-}
-
-// isDisconnect reports whether err is one of the ways in which clients report the idle timeout.
-// lib/pq replaces the server's message.
-func isDisconnect(err error) bool {
-	const idleTimeout = "25P03"
-	_, network := errors.AsType[*net.OpError](err)
-	return network || Code(err) == idleTimeout ||
-		errors.Is(err, driver.ErrBadConn) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-}
-
-// Failed returns the error for a step that has failed without committing anything.
-func (f FencedTx) Failed(ctx context.Context, step string, err error) error {
-	return fmt.Errorf("fencelock: fence %q: cannot %s the transaction: %w", f.name, step, withContext(ctx, Explain(err)))
-}
-
-func (f FencedTx) commit(ctx context.Context, tx Tx) error {
-	if err := ctx.Err(); err != nil {
-		return f.Failed(ctx, "commit", err)
-	}
-	err := tx.Commit(ctx)
-	switch {
-	case err == nil && ctx.Err() == nil:
-		return nil
-	case err == nil:
-		// Some clients send a cancel request when ctx ends. If that ends the wait for a synchronous
-		// standby, PostgreSQL reports success for a commit that may get lost.
-		err = ctx.Err()
-	case isNotAdmitted(err), tx.IsEnded(err) && ctx.Err() == nil:
-		return f.Failed(ctx, "commit", fmt.Errorf("%w: %w", errEndedEarly, err))
-	case refusesCommit(Code(err)), errors.Is(err, ErrNotSent):
-		return f.Failed(ctx, "commit", err)
-	case errors.Is(err, driver.ErrBadConn): // it would tell the caller that a retry is safe
-		err = errors.New("the connection has ended")
-	}
-	return fmt.Errorf("%w: fence %q: %w", sqlkit.ErrCommitUnknown, f.name, withContext(ctx, err))
-}
-
-// refusesCommit reports whether a SQLSTATE in reply to COMMIT proves a rollback. Trouble with the
-// connection, a pooler or the server itself can also come after the commit record was written.
-func refusesCommit(code string) bool {
-	const completionUnknown = "40003"
-	return len(code) == 5 && code != completionUnknown && !slices.Contains([]string{"08", "53", "57", "58", "XX"}, code[:2])
-}
-
-// withContext makes err match the error of ctx if that has ended. Clients may report only the
-// consequence, such as a cancelled statement.
-func withContext(ctx context.Context, err error) error {
-	if ended := ctx.Err(); ended != nil && !errors.Is(err, ended) {
-		return fmt.Errorf("%w: %w", err, ended)
-	}
-	return err
+	g.turn.Admitted()
+	return id, nil
 }

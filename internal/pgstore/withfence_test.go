@@ -26,7 +26,7 @@ func (failingCommit) IsEnded(error) bool             { return false }
 
 func TestARefusedCommitIsRecognisedWithoutSQLState(t *testing.T) {
 	for code, unknown := range map[string]bool{"23505": false, SerializationFailure: false, "57P01": true, "": true} {
-		err := FencedTx{}.commit(t.Context(), failingCommit{err: fieldsError{'C': code, 'M': "no commit"}})
+		err := GuardedTx{}.commit(t.Context(), failingCommit{err: fieldsError{'C': code, 'M': "no commit"}})
 		require.ErrorContains(t, err, "no commit")
 		require.Equal(t, unknown, errors.Is(err, sqlkit.ErrCommitUnknown), code)
 	}

@@ -3,8 +3,7 @@ package pgsql
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
-	"errors"
+	"fmt"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -54,48 +53,15 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 func WithFence(
 	ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(tx *sql.Tx) error, opts ...fencelock.Option,
 ) error {
-	fenced, err := pgstore.NewFencedTx("pgsql.WithFence", name, token, opts, isolationKey)
+	call, err := pgstore.NewFenceCall("pgsql.WithFence", name, token, opts, isolationKey)
 	if err != nil {
 		return err
 	}
-	if db == nil || fn == nil {
-		return errors.New("fencelock: pgsql.WithFence: the *sql.DB or the function is nil")
-	}
-	level, _ := fenced.Options.Own(isolationKey).(sql.IsolationLevel)
-	leave, err := pgstore.AwaitTurn(ctx, &fenced, db, db.Stats().MaxOpenConnections)
+	run, err := newRunner(db, fn, call.Tx.Options)
 	if err != nil {
-		return err
+		return fmt.Errorf("fencelock: pgsql.WithFence: %w", err)
 	}
-	defer leave()
-	c, tx, err := begin(ctx, db, level)
-	if err != nil {
-		return fenced.Failed(ctx, "begin", err)
-	}
-	defer func() { _ = c.Close() }()
-	err = fenced.Run(ctx, transaction{tx}, func() error { return fn(tx) })
-	if pgstore.IsReadOnly(err) { // after a failover, the pool would keep its connections to the former primary
-		discard(c)
-	}
-	return err
-}
-
-// begin is db.BeginTx, but also returns the connection. Every connection of the pool may have been
-// ended by the server, so it tries one more than there are.
-func begin(ctx context.Context, db *sql.DB, level sql.IsolationLevel) (*sql.Conn, *sql.Tx, error) {
-	for stale := db.Stats().OpenConnections; ; stale-- {
-		c, err := db.Conn(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
-		tx, err := c.BeginTx(ctx, &sql.TxOptions{Isolation: level})
-		if err == nil {
-			return c, tx, nil
-		}
-		discard(c) // with lib/pq, a standby refuses BEGIN
-		if stale == 0 || !errors.Is(err, driver.ErrBadConn) {
-			return nil, nil, err
-		}
-	}
+	return pgstore.WithFence(ctx, call, db, db.Stats().MaxOpenConnections, run)
 }
 
 const isolationKey option.Key = "pgsql.Isolation"

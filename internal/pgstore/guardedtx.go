@@ -1,0 +1,230 @@
+package pgstore
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+const idleKey option.Key = "pg.IdleTimeout"
+
+// IdleTimeout is the option pg.IdleTimeout.
+func IdleTimeout(d time.Duration) fencelock.Option { return func(s *option.Set) { s.Put(idleKey, d) } }
+
+// longestIdle leaves room for AdmitWait in the server's timeouts, which are milliseconds in an int32.
+const longestIdle = 24 * 24 * time.Hour
+
+// rollbackWait limits a rollback. A client that gives up closes the connection, which has the same
+// effect.
+const rollbackWait = time.Second
+
+// hasID returns whether $1 is the ID of this transaction. FOR UPDATE locks nothing here, but keeps
+// Pgpool-II from asking a standby.
+const hasID Statement = `SELECT (pg_current_xact_id_if_assigned()::text = $1::text) IS TRUE FOR UPDATE`
+
+// ErrNotSent says that Tx.Commit has failed before it sent COMMIT.
+var ErrNotSent = errors.New("COMMIT was not sent")
+
+// Tx is a transaction that a client has begun for a [GuardedTx].
+type Tx interface {
+	Querier
+
+	// Commit may return an error that matches [ErrNotSent].
+	Commit(ctx context.Context) error
+
+	// Rollback does nothing if the transaction has ended.
+	Rollback(ctx context.Context) error
+
+	// IsEnded reports whether a method has returned err because Commit or Rollback had been called.
+	IsEnded(err error) bool
+
+	// IsBroken reports whether the connection has ended, if the client tells.
+	IsBroken() bool
+}
+
+// GuardedTx is the transaction of a call of WithFence or WithTxLock, whose arguments have been
+// checked. The two calls differ only in their first step.
+type GuardedTx struct {
+	// Options has the client's own option for the isolation level.
+	Options option.Set
+
+	function string // such as "pg.WithFence"
+	name     string
+	fence    Fence // without a transaction
+	first    firstStep
+	began    time.Time // before the first request, so the transaction has not been idle for longer
+}
+
+// firstStep is what guards a [GuardedTx]. It also limits the idle time. Both methods return the
+// ID of the transaction, and the user's function is called if they succeed.
+type firstStep interface {
+	// enter takes the step in a transaction that has begun.
+	enter(ctx context.Context, tx Querier) (id string, err error)
+
+	// beginAndEnter sends the step in one batch with the statement begin.
+	beginAndEnter(ctx context.Context, c Batcher, begin string) (id string, err error)
+}
+
+// Runner carries a transaction out on a connection of the user's pool.
+type Runner func(context.Context, GuardedTx) error
+
+// newGuardedTx checks the arguments that both calls have. The result has no first step yet.
+func newGuardedTx(function, name string, use option.Use, opts []fencelock.Option, own ...option.Key) (GuardedTx, error) {
+	set, err := lease.Options(function, use, opts, slices.Concat(OptionKeys, own, []option.Key{idleKey})...)
+	if err != nil {
+		return GuardedTx{}, err
+	}
+	if err = lease.CheckName(name); err != nil {
+		return GuardedTx{}, err
+	}
+	idle, given := set.Own(idleKey).(time.Duration)
+	if !given {
+		idle = sqlkit.DefaultIdleTimeout
+	}
+	if idle < 0 || idle > longestIdle {
+		return GuardedTx{}, fmt.Errorf("fencelock: %s: option IdleTimeout(%v) must be between 0 and %v", function, idle, longestIdle)
+	}
+	tables, err := TablesOf(set)
+	if err != nil {
+		return GuardedTx{}, fmt.Errorf("fencelock: %s: %w", function, err)
+	}
+	fence := Fence{Tables: tables, Prefix: set.Prefix, idle: idle}
+	return GuardedTx{Options: set, function: function, name: name, fence: fence}, nil
+}
+
+// guardedBy returns the transaction ready to run. It comes before the first request.
+func (g GuardedTx) guardedBy(first firstStep) GuardedTx {
+	g.first, g.began = first, time.Now()
+	return g
+}
+
+// Run takes the first step in tx, calls fn and commits. It ends tx in any case, also after a panic.
+func (g GuardedTx) Run(ctx context.Context, tx Tx, fn func() error) error {
+	defer func() { _ = Rollback(ctx, tx.Rollback) }()
+	id, err := g.first.enter(ctx, tx)
+	if err != nil {
+		return withContext(ctx, err)
+	}
+	if err = g.call(ctx, tx, fn); err != nil {
+		return err
+	}
+	if err = g.checkSame(ctx, tx, id); err != nil {
+		return err
+	}
+	return g.commit(ctx, tx)
+}
+
+// Rollback calls rollback with a limit of its own, even if ctx has ended.
+func Rollback(ctx context.Context, rollback func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackWait)
+	defer cancel()
+	return rollback(limited)
+}
+
+// call returns the error of fn. It adds to it only if that is how fn has noticed the idle timeout.
+// The error could also be about another connection, so a rollback has to confirm that ours has ended.
+func (g GuardedTx) call(ctx context.Context, tx Tx, fn func() error) error {
+	err := fn()
+	if err == nil || !g.mayHaveIdled(ctx) || !isDisconnect(err) {
+		return err
+	}
+	if failure := Rollback(ctx, tx.Rollback); failure == nil || tx.IsEnded(failure) {
+		return err
+	}
+	return g.idledOut(err)
+}
+
+// checkSame makes sure that tx is still the transaction that was admitted, which has this ID.
+// It also finds one that has failed or timed out. If we left that to COMMIT, we could not tell it
+// from a lost reply with every client.
+func (g GuardedTx) checkSame(ctx context.Context, tx Tx, id string) error {
+	var same bool
+	err := QueryRow(ctx, tx, string(hasID), []any{id}, &same)
+	switch {
+	case err == nil && same:
+		return nil
+	case err == nil:
+		err = g.endedEarly()
+	case tx.IsEnded(err) && ctx.Err() == nil:
+		err = fmt.Errorf("%w: %w", g.endedEarly(), err)
+	case g.mayHaveIdled(ctx) && (isDisconnect(err) || tx.IsBroken()):
+		err = g.idledOut(err)
+	}
+	return g.Failed(ctx, "commit", err)
+}
+
+func (g GuardedTx) endedEarly() error {
+	return fmt.Errorf("the function has ended the transaction and may have committed it, "+
+		"and later writes were not protected; leave COMMIT and ROLLBACK to %s", g.function)
+}
+
+func (g GuardedTx) mayHaveIdled(ctx context.Context) bool {
+	return ctx.Err() == nil && g.fence.idle > 0 && time.Since(g.began) >= g.fence.idle
+}
+
+func (g GuardedTx) idledOut(err error) error {
+	return fmt.Errorf("%w; the server has probably ended the transaction because it was idle for %v; "+
+		"keep slow work out of the function, or raise IdleTimeout", err, g.fence.idle)
+}
+
+// isDisconnect reports whether err is one of the ways in which clients report the idle timeout.
+// lib/pq replaces the server's message.
+func isDisconnect(err error) bool {
+	const idleTimeout = "25P03"
+	_, network := errors.AsType[*net.OpError](err)
+	return network || Code(err) == idleTimeout ||
+		errors.Is(err, driver.ErrBadConn) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// Failed returns the error for a step that has failed without committing anything.
+func (g GuardedTx) Failed(ctx context.Context, step string, err error) error {
+	return fmt.Errorf("fencelock: %s %q: cannot %s the transaction: %w", g.function, g.name, step, withContext(ctx, Explain(err)))
+}
+
+func (g GuardedTx) commit(ctx context.Context, tx Tx) error {
+	if err := ctx.Err(); err != nil {
+		return g.Failed(ctx, "commit", err)
+	}
+	err := tx.Commit(ctx)
+	switch {
+	case err == nil && ctx.Err() == nil:
+		return nil
+	case err == nil:
+		// Some clients send a cancel request when ctx ends. If that ends the wait for a synchronous
+		// standby, PostgreSQL reports success for a commit that may get lost.
+		err = ctx.Err()
+	case isNotAdmitted(err), tx.IsEnded(err) && ctx.Err() == nil:
+		return g.Failed(ctx, "commit", fmt.Errorf("%w: %w", g.endedEarly(), err))
+	case refusesCommit(Code(err)), errors.Is(err, ErrNotSent):
+		return g.Failed(ctx, "commit", err)
+	case errors.Is(err, driver.ErrBadConn): // it would tell the caller that a retry is safe
+		err = errors.New("the connection has ended")
+	}
+	return fmt.Errorf("%w: %s %q: %w", sqlkit.ErrCommitUnknown, g.function, g.name, withContext(ctx, err))
+}
+
+// refusesCommit reports whether a SQLSTATE in reply to COMMIT proves a rollback. Trouble with the
+// connection, a pooler or the server itself can also come after the commit record was written.
+func refusesCommit(code string) bool {
+	const completionUnknown = "40003"
+	return len(code) == 5 && code != completionUnknown && !slices.Contains([]string{"08", "53", "57", "58", "XX"}, code[:2])
+}
+
+// withContext makes err match the error of ctx if that has ended. Clients may report only the
+// consequence, such as a cancelled statement.
+func withContext(ctx context.Context, err error) error {
+	if ended := ctx.Err(); ended != nil && !errors.Is(err, ended) {
+		return fmt.Errorf("%w: %w", err, ended)
+	}
+	return err
+}

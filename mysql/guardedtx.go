@@ -1,0 +1,221 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// guardedTx is the transaction of a call of WithFence or WithTxLock, whose arguments have been
+// checked. The two calls differ only in their first step.
+type guardedTx struct {
+	function string // such as "WithFence"
+	db       *sql.DB
+	name     string
+	fn       func(*sql.Tx) error
+	options  option.Set
+	tables   tables
+	level    sql.IsolationLevel
+	settings []setting
+}
+
+// firstStep is what guards a guardedTx.
+type firstStep interface {
+	// enter takes the step. After an error, it may be called again in a new transaction.
+	enter(ctx context.Context, tx inTx) error
+
+	// entered comes right before the user's function, which is not called after an error.
+	entered() error
+}
+
+func newGuardedTx(
+	function string, db *sql.DB, name string, fn func(*sql.Tx) error, opts []fencelock.Option, use option.Use, own ...option.Key,
+) (guardedTx, error) {
+	names, set, err := only(function, opts, use, append(own, isolationKey, idleKey)...)
+	if err != nil {
+		return guardedTx{}, err
+	}
+	if err = lease.CheckName(name); err != nil {
+		return guardedTx{}, err
+	}
+	g := guardedTx{function: function, db: db, name: name, fn: fn, options: set, tables: names}
+	g.level, _ = set.Own(isolationKey).(sql.IsolationLevel)
+	idle, given := set.Own(idleKey).(time.Duration)
+	if !given {
+		idle = sqlkit.DefaultIdleTimeout
+	}
+	// Without autocommit, the statements after an implicit commit begin a new transaction, which we
+	// can roll back.
+	g.settings = []setting{{name: "autocommit", value: 0}}
+	if idle > 0 {
+		g.settings = append(g.settings, idleSettings(min(idle, maxTimeout))...)
+	}
+	switch {
+	case fn == nil:
+		err = errors.New("the function is nil")
+	case idle < 0:
+		err = fmt.Errorf("option IdleTimeout(%v) is negative; give 0 to leave the timeout to the server", idle)
+	case g.level < sql.LevelDefault || g.level > sql.LevelSerializable || g.level == sql.LevelWriteCommitted || g.level == sql.LevelSnapshot:
+		err = fmt.Errorf("option Isolation(%v): MySQL and MariaDB do not have this level", g.level)
+	default:
+		err = checkPool(db)
+	}
+	if err != nil {
+		return guardedTx{}, fmt.Errorf("fencelock: mysql.%s: %w", function, err)
+	}
+	return g, nil
+}
+
+// The savepoint ends with the transaction. That is the only sign of an implicit commit that MySQL and
+// MariaDB have in common.
+const (
+	markSQL   = "SAVEPOINT fencelock_fence"
+	unmarkSQL = "RELEASE SAVEPOINT fencelock_fence"
+)
+
+// runOnPrimary carries the transaction out. A failover can leave the pool with connections to the
+// old primary; see pool.onPrimary.
+func (g guardedTx) runOnPrimary(ctx context.Context, first firstStep) error {
+	for stale := g.db.Stats().OpenConnections; ; stale-- {
+		called, err := g.runPastDeadlocks(ctx, first)
+		if called || !isReadOnly(err) || stale <= 0 {
+			return err
+		}
+	}
+}
+
+// runPastDeadlocks repeats run after a deadlock in the first step, when fn has not been called. If
+// the transaction that has inserted the row of a new name rolls back, its waiters deadlock.
+func (g guardedTx) runPastDeadlocks(ctx context.Context, first firstStep) (called bool, err error) {
+	again := func(runErr error) bool { return !called && number(runErr) == errDeadlock }
+	err = sqlkit.Retry(ctx, again, func() (runErr error) {
+		called, runErr = g.run(ctx, first)
+		return runErr
+	})
+	if again(err) && ctx.Err() != nil {
+		return false, fmt.Errorf("%w: %w", err, ctx.Err())
+	}
+	return called, err
+}
+
+// run carries the transaction out on one connection, and reports whether it has called fn.
+//
+// Each of its statements keeps a promise, and the driver sends only one per round trip. The first SET
+// bounds the wait of the next holder and keeps writes after DDL from committing. The savepoint and
+// its release detect DDL. The last SET gives the pool its connection back as it was. It cannot come
+// before the COMMIT, because a process may stop between the two.
+func (g guardedTx) run(ctx context.Context, first firstStep) (called bool, err error) {
+	c, err := borrow(ctx, g.db, g.settings)
+	if err != nil {
+		return false, g.wrap(err)
+	}
+	tx, err := c.BeginTx(ctx, &sql.TxOptions{Isolation: g.level})
+	if err != nil {
+		discard(c.Conn)
+		return false, g.wrap(failure(ctx, err))
+	}
+	committing := false
+	defer func() {
+		if !committing { // also after a panic
+			_, _ = c.end(ctx, tx.Rollback, err)
+		}
+	}()
+	if err = first.enter(ctx, inTx{tx}); err != nil {
+		return false, err
+	}
+	if _, err = exec(ctx, tx, markSQL); err != nil {
+		return false, g.wrap(err)
+	}
+	if err = first.entered(); err != nil {
+		return false, g.wrap(err)
+	}
+	if err = g.checkOpen(ctx, tx, g.fn(tx)); err != nil {
+		return true, err
+	}
+	committing = true
+	answered, err := c.end(ctx, tx.Commit, nil)
+	switch {
+	case err == nil:
+		return true, nil
+	case answered && notCommitted(err):
+		return true, g.wrap(failure(ctx, err))
+	}
+	return true, fmt.Errorf("%w: mysql.%s %q: %w", ErrCommitUnknown, g.function, g.name, err)
+}
+
+// checkOpen returns nil if the transaction can be committed after fn has returned fnErr.
+func (g guardedTx) checkOpen(ctx context.Context, tx *sql.Tx, fnErr error) error {
+	// If the server has rolled back, the savepoint is gone without a commit. A timeout usually ends
+	// only its statement, and that may be DDL, which commits before it waits.
+	rolledBack := isRetryable(fnErr)
+	if number(fnErr) == errLockWait {
+		if err := row(ctx, tx, rollsBackOnTimeoutSQL, &rolledBack); err != nil {
+			rolledBack = false
+		}
+	}
+	if rolledBack {
+		return fnErr
+	}
+	_, err := exec(ctx, tx, unmarkSQL)
+	switch {
+	case number(err) == errNoSavepoint || errors.Is(err, sql.ErrTxDone):
+		return errors.Join(fnErr, ErrTxEnded)
+	case ctx.Err() == nil && connectionBroken(err) && (fnErr == nil || saysConnectionEnded(fnErr)):
+		return g.wrap(fmt.Errorf("the connection has ended; if the function pauses for long, raise the option IdleTimeout: %w",
+			cmp.Or(fnErr, err)))
+	case fnErr != nil || err == nil:
+		return fnErr
+	}
+	return g.wrap(err)
+}
+
+func (g guardedTx) wrap(err error) error {
+	return fmt.Errorf("fencelock: mysql.%s %q: %w", g.function, g.name, err)
+}
+
+// notCommitted reports whether an error of sql.Tx.Commit proves that the COMMIT was not sent, or that
+// the server has refused it.
+func notCommitted(err error) bool {
+	for _, unsent := range []error{sql.ErrTxDone, driver.ErrBadConn, context.Canceled, context.DeadlineExceeded} {
+		if err == unsent { //nolint:errorlint // a timeout of the network may wrap one of these
+			return true
+		}
+	}
+	return isRetryable(err) || isReadOnly(err)
+}
+
+// end calls the Commit or Rollback of a transaction whose outcome so far is cause, and gives the
+// connection back. These methods do not obey ctx. If it ends first, they go on in the background, and
+// answered is false.
+func (c borrowed) end(ctx context.Context, finish func() error, cause error) (answered bool, err error) {
+	outcome, done := make(chan error, 1), make(chan struct{})
+	go func() {
+		defer close(done)
+		finishErr := finish()
+		outcome <- finishErr
+		if finishErr != nil { // to restore autocommit would commit a transaction that is still open
+			discard(c.Conn)
+		} else {
+			c.giveBack(ctx, cause)
+		}
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+	select {
+	case err = <-outcome:
+		return true, err
+	default:
+		return false, ctx.Err()
+	}
+}

@@ -1,0 +1,79 @@
+package pg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/pgstore"
+)
+
+// newRunner returns the function that runs fn in the transaction of WithFence or WithTxLock.
+func newRunner(pool *pgxpool.Pool, fn func(pgx.Tx) error, set option.Set) (pgstore.Runner, error) {
+	if pool == nil || fn == nil {
+		return nil, errors.New("the pool or the function is nil")
+	}
+	level, _ := set.Own(isolationKey).(pgx.TxIsoLevel)
+	switch level {
+	case "", pgx.ReadUncommitted, pgx.ReadCommitted, pgx.RepeatableRead, pgx.Serializable:
+	default:
+		return nil, fmt.Errorf("option Isolation(%q) is no isolation level; use a constant such as pgx.Serializable", level)
+	}
+	return func(ctx context.Context, guarded pgstore.GuardedTx) error {
+		c, err := pool.Acquire(ctx)
+		if err != nil {
+			return guarded.Failed(ctx, "begin", err)
+		}
+		defer c.Release()
+		err = runGuarded(ctx, c.Conn(), guarded, level, fn)
+		if pgstore.IsReadOnly(err) { // after a failover, the pool would keep its connections to the former primary
+			_ = c.Conn().Close(ctx)
+		}
+		return err
+	}, nil
+}
+
+// runGuarded sends the first step with BEGIN, and the last check with COMMIT.
+func runGuarded(ctx context.Context, c *pgx.Conn, guarded pgstore.GuardedTx, level pgx.TxIsoLevel, fn func(pgx.Tx) error) error {
+	id, err := guarded.Begin(ctx, batcher{c}, string(level))
+	tx := newGuardedTx(ctx, c, id)
+	if err != nil {
+		if c.PgConn().TxStatus() != 'I' { // the pool would close a connection in a transaction
+			_ = pgstore.Rollback(ctx, tx.Rollback)
+		}
+		return err
+	}
+	return guarded.RunAdmitted(ctx, ownTx{unprepared{tx}, tx}, id, func() error { return fn(tx) })
+}
+
+// ownTx implements pgstore.AdmittedTx.
+type ownTx struct {
+	pgstore.Querier
+	tx pgx.Tx
+}
+
+// Commit reports it if ctx has ended just before COMMIT would have been sent.
+func (t ownTx) Commit(ctx context.Context) error {
+	err := t.tx.Commit(ctx)
+	if err == nil {
+		return nil
+	}
+	if pgconn.SafeToRetry(err) && errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w: %w", pgstore.ErrNotSent, err)
+	}
+	return err
+}
+
+func (t ownTx) Rollback(ctx context.Context) error { return t.tx.Rollback(ctx) }
+func (t ownTx) IsEnded(err error) bool             { return errors.Is(err, pgx.ErrTxClosed) }
+func (t ownTx) IsBroken() bool                     { return t.tx.Conn().IsClosed() }
+
+func (t ownTx) IsReady() bool {
+	c := t.tx.Conn().PgConn()
+	return !c.IsClosed() && !c.IsBusy() && c.TxStatus() == 'T'
+}
