@@ -20,11 +20,21 @@ type section struct {
 	over   atomic.Bool     // the function has returned, or the lock is lost
 }
 
-type sectionKey struct{}
+var _ option.Section = (*section)(nil)
+
+// Encloses implements option.Section.
+func (s *section) Encloses(ctx context.Context, name string) bool {
+	for ; s != nil; s = s.outer {
+		if s.name == name && !s.over.Load() && !detached(ctx, s.ctx) {
+			return true
+		}
+	}
+	return false
+}
 
 // sectionOf returns the innermost section that ctx refers to, or nil.
 func sectionOf(ctx context.Context) *section {
-	s, _ := ctx.Value(sectionKey{}).(*section)
+	s, _ := ctx.Value(option.SectionKey{}).(*section)
 	return s
 }
 

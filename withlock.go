@@ -68,7 +68,7 @@ func withLock(ctx context.Context, l Locker, name string,
 		return err
 	}
 	s := &section{outer: sectionOf(ctx), locker: identity(l), name: name, lock: lock}
-	inner, cancel := context.WithCancelCause(context.WithValue(ctx, sectionKey{}, s))
+	inner, cancel := context.WithCancelCause(context.WithValue(ctx, option.SectionKey{}, s))
 	s.ctx = inner
 	stop := afterLost(lock, func() {
 		s.over.Store(true)

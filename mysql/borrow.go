@@ -77,14 +77,19 @@ func borrow(ctx context.Context, db *sql.DB, settings []setting) (borrowed, erro
 	return borrowed{c, settings}, nil
 }
 
+// restoreSQL gives variables the values that they had before borrow.
+func restoreSQL(settings []setting) string {
+	return setSQL(settings, func(s setting) string {
+		return fmt.Sprintf("@@session.%[1]s = @fencelock_%[1]s", s.name)
+	})
+}
+
 // giveBack ends the use of the connection, whose outcome was cause. No transaction may be open. It
 // closes a connection that has answered "read-only".
 func (c borrowed) giveBack(ctx context.Context, cause error) {
 	reusable := !isReadOnly(cause)
 	if reusable && len(c.settings) > 0 {
-		_, err := exec(ctx, c, setSQL(c.settings, func(s setting) string {
-			return fmt.Sprintf("@@session.%[1]s = @fencelock_%[1]s", s.name)
-		}))
+		_, err := exec(ctx, c, restoreSQL(c.settings))
 		reusable = err == nil
 	}
 	if reusable {

@@ -168,9 +168,11 @@ func briefly(t testing.TB) context.Context {
 }
 
 var otherOperations = map[string]func(t *trial){
-	"Next":            func(t *trial) { nextOperation(t, mysql.NewTokens) },
-	"optimistic Next": func(t *trial) { nextOperation(t, mysql.NewOptimisticTokens) },
-	"WithFence":       withFenceOperation,
+	"Next":                 func(t *trial) { nextOperation(t, mysql.NewTokens) },
+	"optimistic Next":      func(t *trial) { nextOperation(t, mysql.NewOptimisticTokens) },
+	"WithFence":            withFenceOperation,
+	"WithTxLock":           withTxLockOperation(),
+	"WithTxLock with Wait": withTxLockOperation(fencelock.Wait(0)),
 	"TxLock": func(t *trial) {
 		tx := begin(t, t.db)
 		var token mysql.TxToken

@@ -34,6 +34,7 @@ const (
 	errNoSavepoint   = 1305
 	errInterrupted   = 1317
 	errManyStmts     = 1461
+	errInTransaction = 1568
 	errReprepare     = 1615
 	errBinlogFormat  = 1665
 	errReadOnlyTx    = 1792
@@ -159,6 +160,8 @@ func explain(err error) error {
 		return fmt.Errorf("the tables of fencelock are missing or belong to another release; run fencelock migrate, call mysql.Migrate or run mysql/schema.sql; in Go, check the option TablePrefix, too: %w", err)
 	case errReadOnly, errReadOnlyTx, errReadOnlyMode:
 		return fmt.Errorf(readOnlyAdvice+": %w", err)
+	case errInTransaction:
+		return fmt.Errorf("a connection has come back to the pool with an open transaction; add autocommit=1 to the DSN: %w", err)
 	case errBinlogFormat:
 		return fmt.Errorf("a READ COMMITTED transaction cannot write if the server has binlog_format=STATEMENT; set binlog_format to ROW or MIXED, or use REPEATABLE READ: %w", err)
 	}

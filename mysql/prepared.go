@@ -30,7 +30,7 @@ func (d *leases) run(ctx context.Context, s statement, v values) (res result, er
 func (d *leases) runOn(ctx context.Context, q querier, s statement, v values) (result, error) {
 	// database/sql cannot run a statement of the pool on a given connection. A cancellation is rare,
 	// and often runs on a new connection, where preparing would delay it while the lock stays taken.
-	if q == d.db && s != cancelSQL && s != cancelIfIdleSQL {
+	if q == d.db && !d.textOnly && s != cancelSQL && s != cancelIfIdleSQL {
 		if res, err := d.runPrepared(ctx, s, v); !unprepared(err) && !errors.Is(err, errNotPrepared) {
 			return res, err
 		}

@@ -172,6 +172,7 @@ func works(t *testing.T, s *testserver.MySQL, dsn string) {
 	for style, create := range styles {
 		t.Run("inspection of "+style, func(t *testing.T) { inspect(t, db, create) })
 	}
+	t.Run("WithTxLock", func(t *testing.T) { txLockExcludes(t, s, dsn) })
 	t.Run("fence", func(t *testing.T) { fenceRefuses(t, db) })
 	t.Run("Check and List", func(t *testing.T) {
 		if testing.Short() && !strings.Contains(dsn, "ORACLE") && !strings.Contains(dsn, "sql_select_limit") {

@@ -48,12 +48,16 @@ func openDatabase(pool *pgxpool.Pool, set option.Set) (*database, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newDatabase(pool, t), nil
+}
+
+func newDatabase(pool *pgxpool.Pool, t *pgstore.Tables) *database {
 	config := pool.Config()
 	d := &database{pool: pool, t: t, slice: defaultSlice}
 	//lint:ignore SA1019 pools that still use the deprecated hook set the search_path there
 	d.prepares = config.PrepareConn != nil || config.BeforeAcquire != nil //nolint:staticcheck // people still set it
 	d.DB = pgstore.NewDB(d, t)
-	return d, nil
+	return d
 }
 
 // open is for functions that take a pool and return no Locker.

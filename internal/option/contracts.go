@@ -17,6 +17,21 @@ func CancelMinHold(ctx context.Context) context.Context {
 // MinHoldCancelled reports whether ctx comes from CancelMinHold.
 func MinHoldCancelled(ctx context.Context) bool { return ctx.Value(cancelMinHoldKey{}) != nil }
 
+// SectionKey is the key under which the ctx of WithLock's function has its [Section].
+type SectionKey struct{}
+
+// Section is a call of WithLock.
+type Section interface {
+	// Encloses reports whether this call, or one around it, still holds name, and ctx ends with it.
+	Encloses(ctx context.Context, name string) bool
+}
+
+// InsideWithLock reports whether ctx belongs to a running call of WithLock for name, on any Locker.
+func InsideWithLock(ctx context.Context, name string) bool {
+	s, ok := ctx.Value(SectionKey{}).(Section)
+	return ok && s.Encloses(ctx, name)
+}
+
 // StandIn is a Locker that gives out the locks of another one under the same names. WithLock takes
 // the two for one when it looks for nested calls. L is fencelock.Locker, which this package cannot
 // import.

@@ -33,11 +33,13 @@ INSERT INTO fencelock_locks AS l (key, name, token)
 VALUES ($1::bytea, $2::text, greatest(` + Clock + `, ` + EpochStart + `))
 ON CONFLICT (key) DO UPDATE SET token = greatest(l.token + 1, EXCLUDED.token)
 RETURNING token, xmin = pg_current_xact_id()::xid,
-	session IS NOT NULL AND current_setting('transaction_isolation') NOT LIKE 'read%'`
+	` + mayMissWrites
 
-var errIsolation = errors.New("session locks have used this name, so TxLock needs the isolation level READ COMMITTED; " +
+const mayMissWrites Statement = `session IS NOT NULL AND current_setting('transaction_isolation') NOT LIKE 'read%'`
+
+var errIsolation = errors.New("session locks have used this name, so its lock needs the isolation level READ COMMITTED; " +
 	"otherwise the transaction may not see what their holders have committed; " +
-	"begin it with pgx.ReadCommitted or sql.LevelReadCommitted")
+	"begin it with pgx.ReadCommitted or sql.LevelReadCommitted, which WithTxLock takes in the option Isolation")
 
 // TxLock is pg.TxLock. tx must not prepare statements: there may be a pooler. function is the name
 // of the caller for errors, such as "pg.TxLock", and set has the options Prefix and Wait.

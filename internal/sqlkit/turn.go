@@ -11,6 +11,7 @@ import (
 // turns limits the calls of WithFence that take a connection. The row of a fence runs them one at
 // a time anyway, and if all of them waited there, no connection would be left to renew their lock.
 // One call runs, and a second one waits on the server, so that the row is never unused.
+// The same holds for WithTxLock, whose keys name another table.
 var turns = keylimit.Limiter[turnKey]{Limit: turnsPerKey, Patience: DefaultIdleTimeout}
 
 const turnsPerKey = 2
@@ -22,7 +23,8 @@ type turnKey struct {
 	pool  poolID
 	table string
 	row   Key
-	token fencelock.Token // a later holder must not wait for the backlog of an earlier one
+	token fencelock.Token // WithFence: a later holder must not wait for the backlog of an earlier one
+	try   bool            // WithTxLock: a try must not stand behind those who wait
 }
 
 // admitted describes the running calls that have locked the row of their fence.
@@ -32,12 +34,13 @@ var admitted = struct {
 	exempt map[poolID]int    // how many calls no longer count against the limit of their key
 }{last: make(map[turnKey]*Turn), exempt: make(map[poolID]int)}
 
-// Turn lets one call of WithFence take a connection.
+// Turn lets one call of WithFence or WithTxLock take a connection.
 type Turn struct {
 	key      turnKey
 	maxConns int
 	release  func()
-	exempt   bool // release has been called; admitted protects it
+	exempt   bool            // release has been called; admitted protects it
+	busy     <-chan struct{} // see KeepUntil
 }
 
 // AwaitTurn waits until a call of WithFence may take a connection of pool. It fails only if ctx
@@ -46,7 +49,10 @@ type Turn struct {
 // maxConns is the size of the pool, or 0 if it has no limit. table is the quoted name of the table
 // of the fences, and is kept. key is prefix + name.
 func AwaitTurn[Pool any](ctx context.Context, pool *Pool, maxConns int, table, key string, t fencelock.Token) (*Turn, error) {
-	k := turnKey{pool, table, KeyOf(key), t}
+	return awaitTurn(ctx, turnKey{pool: pool, table: table, row: KeyOf(key), token: t}, maxConns)
+}
+
+func awaitTurn(ctx context.Context, k turnKey, maxConns int) (*Turn, error) {
 	release, err := turns.Enter(ctx, k)
 	if err != nil {
 		return nil, err
@@ -73,8 +79,22 @@ func (t *Turn) Admitted() {
 	}
 }
 
-// Leave ends the turn.
+// KeepUntil says that the call's connection stays busy until done is closed. Call it before Leave.
+func (t *Turn) KeepUntil(done <-chan struct{}) { t.busy = done }
+
+// Leave ends the turn, at once or when [Turn.KeepUntil] has said. It does not block.
 func (t *Turn) Leave() {
+	if t.busy == nil {
+		t.leave()
+		return
+	}
+	go func() {
+		<-t.busy
+		t.leave()
+	}()
+}
+
+func (t *Turn) leave() {
 	admitted.Lock()
 	defer admitted.Unlock()
 	if admitted.last[t.key] == t {
@@ -88,4 +108,32 @@ func (t *Turn) Leave() {
 	if admitted.exempt[t.key.pool] == 0 {
 		delete(admitted.exempt, t.key.pool)
 	}
+}
+
+// TxTurns are the turns of the calls of WithTxLock for one name on one pool.
+type TxTurns struct {
+	key      turnKey
+	maxConns int
+}
+
+// NewTxTurns takes the arguments of [AwaitTurn], but with the table of the locks.
+func NewTxTurns[Pool any](pool *Pool, maxConns int, table, key string) TxTurns {
+	return TxTurns{turnKey{pool: pool, table: table, row: KeyOf(key)}, maxConns}
+}
+
+func (t TxTurns) await(ctx context.Context, try bool) (*Turn, error) {
+	return awaitTurn(ctx, t.keyFor(try), t.maxConns)
+}
+
+// hasHolder reports whether one of the calls has the lock. That call may belong to another tenant,
+// so this is no substitute for asking the server.
+func (t TxTurns) hasHolder() bool {
+	admitted.Lock()
+	defer admitted.Unlock()
+	return admitted.last[t.keyFor(false)] != nil || admitted.last[t.keyFor(true)] != nil
+}
+
+func (t TxTurns) keyFor(try bool) turnKey {
+	t.key.try = try
+	return t.key
 }

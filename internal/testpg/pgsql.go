@@ -58,6 +58,7 @@ func (d Driver) Run(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"ConformanceBehindPgBouncer":      d.conformanceBehindPgBouncer,
 		"WithFence":                       func(t *testing.T) { RunWithFence(t, d.client()) },
+		"WithTxLock":                      d.withTxLock,
 		"Silence":                         func(t *testing.T) { RunSilence(t, d.client()) },
 		"Check":                           func(t *testing.T) { RunCheck(t, d.client().Lease) },
 		"CheckLooksAtThePoolAndThePooler": d.checkLooksAtThePool,

@@ -1,0 +1,28 @@
+package mysql
+
+// The statements of WithTxLock. See statement for the placeholders and the conventions. None of
+// them reads a snapshot.
+
+const (
+	// openTablesSQL waits until the transaction may write to the tables, and locks no row. It comes
+	// before tryRowSQL, to which MariaDB gives the same error for a locked table as for a locked row.
+	openTablesSQL statement = `SELECT 1 FROM $rows, $locks WHERE FALSE LIMIT 1 FOR UPDATE`
+
+	// tryRowSQL locks the row of a name if it exists, and fails at once if somebody else has it.
+	tryRowSQL statement = `SELECT 1 FROM $rows WHERE lock_key = $key LIMIT 1 FOR UPDATE NOWAIT`
+
+	// chainSQL commits, and begins a transaction with the same isolation level.
+	chainSQL statement = `COMMIT AND CHAIN NO RELEASE`
+
+	// lockCounterSQL locks the counter, and leaves the queue of the leases. It issues a token only
+	// if no Locker has ever had the name.
+	lockCounterSQL statement = `INSERT INTO $locks (lock_key, name, expires_at, token)
+VALUES ($key, $name, ` + clock + `, ` + startCounter + `)
+ON DUPLICATE KEY UPDATE
+ queue = ` + withoutQueueID + `,
+ token = IF(lease_token = 0 AND owner IS NULL AND locker IS NULL AND $mayissue,
+  ` + advanceCounter + `, ` + keepCounter + `)`
+
+	isLeasedSQL statement = `SELECT owner IS NOT NULL AND expires_at > ` + clock + `
+FROM $locks WHERE lock_key = $key LIMIT 1 FOR UPDATE`
+)

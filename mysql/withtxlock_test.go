@@ -1,0 +1,138 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+	"time"
+
+	driver "github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/testsql"
+	"github.com/fencelock/fencelock/mysql"
+)
+
+func TestWithTxLock(t *testing.T) {
+	t.Parallel()
+	testsql.RunWithTxLock(t, testsql.TxLocks{
+		Dialect:     testsql.MySQL,
+		NewDatabase: func(t *testing.T) testsql.Server { return database(t) },
+		Open: testsql.SQLPackage[*mysql.Locker, mysql.TxToken]{
+			Driver: "mysql", WithTxLock: mysql.WithTxLock, WithFence: mysql.WithFence, TxLock: mysql.TxLock, NewLease: mysql.NewLease,
+		}.Open,
+		NewSessions:    func(t *testing.T, dsn string) fencelock.Breaker { return open(t, mysql.NewRow, dial(t, dsn)) },
+		IdleTimeout:    mysql.IdleTimeout,
+		RepeatableRead: mysql.Isolation(sql.LevelRepeatableRead),
+	})
+}
+
+func TestWithTxLockNoticesDDL(t *testing.T) {
+	t.Parallel()
+	require.ErrorIs(t, mysql.WithTxLock(long(t), dial(t, database(t).DSN()), "x", func(tx *sql.Tx) error {
+		_, err := tx.ExecContext(long(t), "CREATE TABLE t (n int)")
+		return err
+	}), mysql.ErrTxEnded)
+}
+
+func TestWithTxLockOutlastsTheLockWaitTimeout(t *testing.T) {
+	t.Parallel()
+	dsn := database(t).DSN()
+	holder := begin(t, dial(t, dsn))
+	txLock(t, holder, "x")
+	db, spy := spyOn(t, dsn, params("innodb_lock_wait_timeout=1"))
+	spy.set(func(_ *spyConn, _ string, send func() error) error {
+		err := send()
+		if err != nil {
+			_ = holder.Commit()
+		}
+		return err
+	})
+	require.NoError(t, mysql.WithTxLock(long(t), db, "x", nothing))
+	require.ErrorIs(t, holder.Commit(), sql.ErrTxDone)
+}
+
+func TestWithTxLockLeavesAFormerPrimary(t *testing.T) {
+	t.Parallel()
+	db := dial(t, database(t).DSN())
+	db.SetMaxOpenConns(1)
+	for _, opts := range [][]fencelock.Option{nil, {fencelock.Wait(0)}} {
+		_, err := db.ExecContext(long(t), "SET SESSION TRANSACTION READ ONLY")
+		require.NoError(t, err)
+		require.NoError(t, mysql.WithTxLock(long(t), db, "x", nothing, opts...))
+	}
+}
+
+func TestWithTxLockDoesNotTakeAnotherTenantForTheHolder(t *testing.T) {
+	t.Parallel()
+	type tenantKey struct{}
+	db := dial(t, testserver.SharedMySQL(t).DSN(), func(c *driver.Config) {
+		require.NoError(t, c.Apply(driver.BeforeConnect(func(ctx context.Context, c *driver.Config) error {
+			c.DBName = ctx.Value(tenantKey{}).(string)
+			return nil
+		})))
+	})
+	fn := nothing
+	for range 3 {
+		tenant, inner := database(t).Strings("SELECT DATABASE()")[0], fn
+		fn = func(*sql.Tx) error {
+			return mysql.WithTxLock(context.WithValue(long(t), tenantKey{}, tenant), db, "x", inner, fencelock.Wait(0))
+		}
+	}
+	require.NoError(t, fn(nil))
+}
+
+func TestWithTxLockExplainsATransactionThatWasLeftOpen(t *testing.T) {
+	t.Parallel()
+	db := dial(t, database(t).DSN(), params("autocommit=0"))
+	db.SetConnMaxIdleTime(0)
+	require.NoError(t, db.QueryRowContext(long(t), "SELECT COUNT(*) FROM fencelock_rows").Scan(new(int)))
+	require.ErrorContains(t, mysql.WithTxLock(long(t), db, "x", nothing), "autocommit=1")
+}
+
+// txLockExcludes sends each statement of WithTxLock under one of the setUps.
+func txLockExcludes(t *testing.T, s *testserver.MySQL, dsn string) {
+	db, level := dial(t, dsn), sql.LevelDefault
+	with := func(fn func(*sql.Tx) error, opts ...fencelock.Option) error {
+		return mysql.WithTxLock(long(t), db, "tx", fn, append(opts, mysql.Isolation(level))...)
+	}
+	if s.Strings("SELECT @@log_bin AND @@binlog_format = 'STATEMENT'")[0] == "1" {
+		require.ErrorContains(t, with(nothing), "mysql.Isolation(sql.LevelRepeatableRead)")
+		level = sql.LevelRepeatableRead
+	}
+	require.NoError(t, with(func(*sql.Tx) error {
+		require.ErrorIs(t, with(nothing, fencelock.Wait(0)), fencelock.ErrHeld)
+		return nil
+	}, fencelock.Wait(0)))
+	lock := acquire(t, open(t, mysql.NewLease, db), "tx", fencelock.MinHold(300*time.Millisecond))
+	require.ErrorIs(t, with(nothing, fencelock.Wait(0)), fencelock.ErrHeld)
+	release(t, lock)
+	require.NoError(t, with(nothing))
+	require.ErrorIs(t, mysql.WithFence(long(t), db, "tx", lock.Token(), nothing), fencelock.ErrStale)
+}
+
+// withTxLockOperation is for TestFailEachStatement.
+func withTxLockOperation(opts ...fencelock.Option) func(*trial) {
+	return func(t *trial) {
+		if t.last > 0 {
+			t.rose(cycle(t, open(t, mysql.NewLease, t.healthy), t.name))
+		}
+		calls := 0
+		var err error
+		t.failing(func() {
+			err = mysql.WithTxLock(briefly(t), t.db, t.name, func(*sql.Tx) error {
+				calls++
+				require.ErrorIs(t, mysql.WithTxLock(long(t), t.healthy, t.name, nothing, fencelock.Wait(0)), fencelock.ErrHeld)
+				return nil
+			}, opts...)
+		})
+		require.NotErrorIs(t, err, fencelock.ErrHeld)
+		require.True(t, calls == 1 || calls == 0 && err != nil, "%d calls, and the error %v", calls, err)
+		if err == nil && t.last > 0 {
+			require.ErrorIs(t, admitOnce(long(t), t.healthy, t.name, t.last), fencelock.ErrStale)
+		}
+		require.NoError(t, mysql.WithTxLock(long(t), t.healthy, t.name, nothing))
+	}
+}
