@@ -27,6 +27,7 @@ func init() {
 		contender{who: "fencelock/mysql.NewLease", kind: "mysql", open: ourMySQL(mysql.NewLease), store: openMySQLStore},
 		contender{who: "fencelock/mysql.NewLease" + inRow, kind: "mysql", open: ourMySQL(mysql.NewLease), store: openMySQLRowStore, onlyJobs: true},
 		contender{who: "fencelock/mysql.NewLease" + withNewFence, kind: "mysql", open: ourMySQL(mysql.NewLease), store: openMySQLAdmitStore, onlyJobs: true},
+		contender{who: "fencelock/mysql.WithTxLock", kind: "mysql"}.withTxCaller(openMySQLWithTxLock),
 		contender{who: "fencelock/mysql.TxLock", kind: "mysql"}.withTxLocker(openMySQLTxLock),
 		contender{who: "GET_LOCK", kind: "mysql", peer: true, open: openGetLock, store: openMySQLStore},
 		contender{who: mysqlTableName, kind: "mysql", peer: true, open: openMySQLTable, store: openMySQLStore},

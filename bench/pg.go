@@ -36,6 +36,8 @@ func init() {
 		contender{who: "fencelock/pgsql.NewLease" + withSchema, kind: "pg", open: ourPgsql(schema), store: openPgsqlStore(schema)},
 		contender{who: "fencelock/pg.NewLease" + withNewFence, kind: "pg", open: ourPG(pg.NewLease), store: openPgxAdmitStore, onlyJobs: true},
 		contender{who: "fencelock/pgsql.NewLease" + withSchema + withNewFence, kind: "pg", open: ourPgsql(schema), store: openPgsqlAdmitStore, onlyJobs: true},
+		contender{who: "fencelock/pg.WithTxLock", kind: "pg"}.withTxCaller(openPGWithTxLock),
+		contender{who: "fencelock/pgsql.WithTxLock", kind: "pg"}.withTxCaller(openPgsqlWithTxLock),
 		contender{who: "fencelock/pg.TxLock", kind: "pg"}.withTxLocker(openPGTxLock),
 		contender{who: "fencelock/pgsql.TxLock" + withSchema, kind: "pg"}.withTxLocker(openPgsqlTxLock),
 		contender{who: xactByHand, kind: "pg", peer: true}.withTxLocker(openXactLock),

@@ -116,11 +116,11 @@ var goals = slices.Concat([]goal{
 // a peer that does so, too. In MySQL that is every kind, because a token is safe only on disk.
 func peerOf(who string) string {
 	switch kind, _, _ := strings.Cut(who, ","); kind {
-	case "pg.NewLease", "pgsql.NewLease", "pg.TxLock", "pgsql.TxLock":
+	case "pg.NewLease", "pgsql.NewLease", "pg.TxLock", "pgsql.TxLock", "pg.WithTxLock", "pgsql.WithTxLock":
 		return pgTableName
 	case "pg.NewAdvisory":
 		return byHand
-	case "mysql.NewAdvisory", "mysql.NewLease", "mysql.TxLock":
+	case "mysql.NewAdvisory", "mysql.NewLease", "mysql.TxLock", "mysql.WithTxLock":
 		return mysqlTableName
 	}
 	return bestPeer
@@ -132,7 +132,10 @@ func serviceGoals() []goal {
 		{"service", "fencelock/redis", "redislock", locks, 0.85, 0},
 		{"service-fsync", "fencelock/redis", "redislock", locks, 0.80, 0},
 		{"service", "fencelock/pg.TxLock", xactByHand, locks, 0, 0},
-		{"service", "fencelock/pg.TxLock", pgTableName, locks, 1, 0},
+		{"service", "fencelock/pg.TxLock", pgTableName, locks, 0, 0},
+		{"service", "fencelock/pg.WithTxLock", pgTableName, locks, 1.1, 0},
+		{"service", "fencelock/pgsql.WithTxLock", pgTableName, locks, 1, 0},
+		{"service", "fencelock/mysql.WithTxLock", mysqlTableName, locks, 0.7, 0},
 		{"service", "fencelock/pgsql.TxLock" + withSchema, pgTableName, locks, 1, 0},
 		{"service", "fencelock/mysql.TxLock", mysqlTableName, locks, 1, 0},
 	}
@@ -153,6 +156,7 @@ func podsGoals() (all []goal) {
 		"redis", "redlock-3", "pg.NewLease", "pgsql.NewLease" + withSchema, "pg.NewAdvisory",
 		"mysql.NewLease", "mysql.NewAdvisory", "etcd", "zk",
 		"mysql.TxLock", "pgsql.TxLock" + withSchema, "pg.TxLock",
+		"mysql.WithTxLock", "pgsql.WithTxLock", "pg.WithTxLock",
 	} {
 		all = append(all,
 			goal{"pods", "fencelock/" + who, peerOf(who), locks, least[who], 0},

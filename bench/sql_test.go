@@ -26,7 +26,8 @@ func sqlMachine(t *testing.T) *machine {
 func TestATxLockIsHeldAfterTheCtxOfItsWaitHasEnded(t *testing.T) {
 	t.Parallel()
 	m := sqlMachine(t)
-	for _, c := range m.there("fencelock/pg.TxLock,fencelock/pgsql.TxLock,fencelock/mysql.TxLock," + xactByHand) {
+	for _, c := range m.there("fencelock/pg.TxLock,fencelock/pgsql.TxLock,fencelock/mysql.TxLock," +
+		"fencelock/pg.WithTxLock,fencelock/pgsql.WithTxLock,fencelock/mysql.WithTxLock," + xactByHand) {
 		t.Run(c.who, func(t *testing.T) {
 			l, err := c.open(m.server(c.kind).addrs())
 			if err != nil {
@@ -60,6 +61,10 @@ func TestRoundTripsAreCounted(t *testing.T) {
 		pgTableName:    5, // INSERT, BEGIN, UPDATE, COMMIT, DELETE
 		mysqlTableName: 5,
 		xactByHand:     4, // BEGIN, SELECT, UPDATE, COMMIT
+
+		"fencelock/pg.WithTxLock":    3,
+		"fencelock/pgsql.WithTxLock": 6,
+		"fencelock/mysql.WithTxLock": 10,
 	} {
 		if got, err := m.roundTrips(m.there(who)[0]); err != nil || got != want {
 			t.Errorf("%s: got %v and %v, want %v", who, got, err, want)

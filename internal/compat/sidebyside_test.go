@@ -68,6 +68,9 @@ func upgrade(t *testing.T, binary string, c peer.Config) {
 		t.Run(name+",OldFirst", func(t *testing.T) { run(t, name+"/old", old, present) })
 		t.Run(name+",PresentFirst", func(t *testing.T) { run(t, name+"/present", present, old) })
 	}
+	if with := openWithTxLock(t, c, "tx"); with != nil {
+		t.Run("WithTxLock", func(t *testing.T) { excludeOldLocks(t, with, "tx", old, restarted) })
+	}
 	t.Run("Contention", func(t *testing.T) { contend(t, old, present, restarted, startPresent(t, c)) })
 }
 

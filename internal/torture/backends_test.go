@@ -208,6 +208,7 @@ func (o owned) Close(ctx context.Context) error {
 type sqlLocker struct {
 	owned
 	increment incrementer
+	guards
 }
 
 func openRedis(servers []string, opts ...fencelock.Option) (locker, error) {
@@ -266,7 +267,7 @@ func openPG[L locker](create func(*pgxpool.Pool, ...fencelock.Option) (L, error)
 			return nil, err
 		}
 		l, err := create(pool, opts...)
-		return sqlLocker{owned{l, pool.Close}, pgIncrementer(pool)}, err
+		return sqlLocker{owned{l, pool.Close}, pgIncrementer(pool), pgGuards(pool)}, err
 	}
 }
 
@@ -319,7 +320,7 @@ func openMySQL(create func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error))
 		}
 		db := sql.OpenDB(connector)
 		l, err := create(db, opts...)
-		return sqlLocker{owned{l, func() { _ = db.Close() }}, mysqlIncrementer(db)}, err
+		return sqlLocker{owned{l, func() { _ = db.Close() }}, mysqlIncrementer(db), mysqlGuards(db)}, err
 	}
 }
 

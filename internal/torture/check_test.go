@@ -260,6 +260,10 @@ func (h *history) vacuous(full float64, kinds []evil) (ps []problem) {
 	if slices.ContainsFunc(h.ops, func(o *operation) bool { return o.Kind == increment }) {
 		few("commits under a TxLock", h.count(increment, ok), int(1000*full))
 	}
+	if withTxLock, withLease, tried := h.mixedCommits(); tried {
+		few("commits of WithTxLock beside leases", withTxLock, int(100*full))
+		few("commits of leases beside WithTxLock", withLease, int(100*full))
+	}
 	few("losses told", h.count(lost, ""), int(full))
 	few("writes fenced off", h.count(write, refused), int(full))
 	for _, e := range kinds {

@@ -20,6 +20,13 @@ import (
 // its own database instead.
 const countersTable = "CREATE TABLE counters (name VARCHAR(40) PRIMARY KEY, n BIGINT NOT NULL)"
 
+const (
+	pgNext     = "SELECT COALESCE(MAX(n), 0) + 1 FROM counters WHERE name = $1"
+	pgWrite    = "INSERT INTO counters VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET n = $2"
+	mysqlNext  = "SELECT COALESCE(MAX(n), 0) + 1 FROM counters WHERE name = ?"
+	mysqlWrite = "INSERT INTO counters VALUES (?, ?) ON DUPLICATE KEY UPDATE n = ?"
+)
+
 // incrementer reads a counter under a TxLock, calls work, and commits the next number.
 type incrementer func(ctx context.Context, name string, work func()) (n int64, token fencelock.Token, err error)
 
@@ -33,11 +40,11 @@ func pgIncrementer(pool *pgxpool.Pool) incrementer {
 			version, txErr := pg.TxLock(ctx, tx, name)
 			if txErr == nil {
 				token = fencelock.Token(version)
-				txErr = tx.QueryRow(ctx, "SELECT COALESCE(MAX(n), 0) + 1 FROM counters WHERE name = $1", name).Scan(&n)
+				txErr = tx.QueryRow(ctx, pgNext, name).Scan(&n)
 			}
 			if txErr == nil {
 				work()
-				_, txErr = tx.Exec(ctx, "INSERT INTO counters VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET n = $2", name, n)
+				_, txErr = tx.Exec(ctx, pgWrite, name, n)
 			}
 			return txErr
 		})
@@ -54,11 +61,11 @@ func mysqlIncrementer(db *sql.DB) incrementer {
 		defer func() { _ = tx.Rollback() }()
 		version, err := mysql.TxLock(ctx, tx, name)
 		if err == nil {
-			err = tx.QueryRowContext(ctx, "SELECT COALESCE(MAX(n), 0) + 1 FROM counters WHERE name = ?", name).Scan(&n)
+			err = tx.QueryRowContext(ctx, mysqlNext, name).Scan(&n)
 		}
 		if err == nil {
 			work()
-			_, err = tx.ExecContext(ctx, "INSERT INTO counters VALUES (?, ?) ON DUPLICATE KEY UPDATE n = ?", name, n, n)
+			_, err = tx.ExecContext(ctx, mysqlWrite, name, n, n)
 		}
 		if err == nil {
 			err = tx.Commit()
@@ -69,10 +76,10 @@ func mysqlIncrementer(db *sql.DB) incrementer {
 
 // transact is one transaction. Its names are not those of the locks, because a lease cannot be
 // renewed while a TxLock has its name.
-func (w *worker) transact(ctx context.Context, add incrementer) {
+func (w *worker) transact(ctx context.Context, namePrefix string, add incrementer) {
 	ctx, cancel := context.WithTimeout(ctx, 3*w.TTL)
 	defer cancel()
-	e := w.log.begin(event{Kind: increment, Name: "tx-" + w.anyName()})
+	e := w.log.begin(event{Kind: increment, Name: namePrefix + w.anyName()})
 	var err error
 	e.Count, e.Token, err = add(ctx, e.Name, func() { w.pause(ctx, 5*time.Millisecond) })
 	if err != nil {
@@ -100,7 +107,7 @@ func (h *history) increments(name string) (ps []problem) {
 			name, last.Worker, last.Count, last.Token, o.Worker, o.Count, o.Token)
 		if o.Count == last.Count {
 			ps = append(ps, problem{"no update is lost", what})
-		} else if o.Token <= last.Token {
+		} else if o.Token != 0 && o.Token <= last.Token { // WithTxLock gives none
 			ps = append(ps, problem{"tokens rise", what})
 		}
 		last = o.event

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,7 +25,8 @@ type job struct {
 	Register string
 }
 
-// goroutines of each worker that use its Locker. On SQL servers, one more uses TxLock.
+// goroutines of each worker that use its Locker. On SQL servers, one more uses TxLock. With SQL
+// leases, yet another mixes them with WithTxLock.
 const goroutines = 2
 
 // work is the main function of a worker process.
@@ -65,7 +67,15 @@ func work(args []string, in io.Reader, out io.Writer) error {
 		all.Go(func() {
 			w := worker{job: j, Rand: rand.New(rand.NewPCG(j.Seed, uint64(j.Worker)<<8|goroutines)), log: log}
 			for ctx.Err() == nil {
-				w.transact(ctx, database.increment)
+				w.transact(ctx, "tx-", database.increment)
+			}
+		})
+	}
+	if database, isSQL := l.(sqlLocker); isSQL && strings.HasSuffix(j.Backend, "-lease") {
+		all.Go(func() {
+			w := worker{job: j, Rand: rand.New(rand.NewPCG(j.Seed, uint64(j.Worker)<<8|(goroutines+1))), log: log}
+			for ctx.Err() == nil {
+				w.transact(ctx, mixedPrefix, w.mixedIncrementer(database))
 			}
 		})
 	}

@@ -46,6 +46,7 @@ type Backend struct {
 	Tokens  fencelock.TokenSource
 	Fence   func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error
 	Migrate func(ctx context.Context) error
+	TxLock  func(ctx context.Context, name string) error
 
 	// Write and Read are for the fences that keep the data, too.
 	Write func(ctx context.Context, r Request) error
@@ -73,6 +74,7 @@ const (
 	Put        Op = "put"    // Value, through a fence that keeps the data
 	Upload     Op = "upload" // like Put, but in the way for large values if there is one
 	Get        Op = "get"
+	TxLock     Op = "txlock" // in a transaction that ends at once
 )
 
 // Request is one operation.
@@ -198,6 +200,8 @@ func (p *Peer) do(ctx context.Context, r Request) (fencelock.Token, error) {
 		return 0, p.backend.Fence(ctx, r.Name, r.Token, r.Op == WriteOnce)
 	case Put, Upload:
 		return 0, p.backend.Write(ctx, r)
+	case TxLock:
+		return 0, p.backend.TxLock(ctx, r.Name)
 	case Next:
 		return p.backend.Tokens.Next(ctx, r.Name)
 	}

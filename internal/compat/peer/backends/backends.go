@@ -112,6 +112,12 @@ func (b *backend) openPostgres(url string, newLocker func(*pgxpool.Pool, ...fenc
 			return fence.Admit(ctx, name, t)
 		})
 	}
+	b.TxLock = func(ctx context.Context, name string) error {
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			_, failed := pg.TxLock(ctx, tx, name, b.opts...)
+			return failed
+		})
+	}
 	if b.Tokens, err = pg.NewTokens(pool, b.opts...); err != nil {
 		return err
 	}
@@ -143,6 +149,15 @@ func (b *backend) openMySQL(dsn string, newLocker func(*sql.DB, ...fencelock.Opt
 			return failed
 		}
 		return tx.Commit()
+	}
+	b.TxLock = func(ctx context.Context, name string) error {
+		tx, failed := db.BeginTx(ctx, nil)
+		if failed != nil {
+			return failed
+		}
+		defer func() { _ = tx.Rollback() }()
+		_, failed = mysql.TxLock(ctx, tx, name, b.opts...)
+		return failed
 	}
 	if b.Tokens, err = mysql.NewTokens(db, b.opts...); err != nil {
 		return err
