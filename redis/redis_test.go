@@ -412,7 +412,7 @@ func TestServerErrorsAreNotHeld(t *testing.T) {
 	fails("command") // the user may not run it; the text depends on the server's version
 	s.Do("ACL", "SETUSER", "default", "+@all")
 
-	s.Do("REPLICAOF", "127.0.0.1", "1")
+	demote(t, s)
 	fails("READONLY")
 	s.Do("REPLICAOF", "NO", "ONE")
 	cycle(t, l, "n")
@@ -595,7 +595,7 @@ func TestAReleaseIsRepeatedDuringAFailover(t *testing.T) {
 	s := testserver.StartRedis(t)
 	l := open(t, dial(t, s.Addr()))
 	lock := acquire(t, l, "n", fencelock.TTL(5*time.Minute))
-	s.Do("REPLICAOF", "127.0.0.1", "1")
+	demote(t, s)
 	require.ErrorContains(t, lock.Release(long(t)), "READONLY")
 	s.Do("REPLICAOF", "NO", "ONE")
 	eventually(t, func() bool { return s.Do("GET", "fencelock/n") == nil }, "released long before its TTL")
@@ -608,7 +608,7 @@ var refusals = []struct {
 }{
 	{
 		"READONLY", // in a planned failover
-		func(_ *testing.T, s *testserver.Redis) { s.Do("REPLICAOF", "127.0.0.1", "1") },
+		demote,
 		func(_ *testing.T, s *testserver.Redis) { s.Do("REPLICAOF", "NO", "ONE") },
 	},
 	{

@@ -224,7 +224,11 @@ func TestEveryCallOfAPipelineFindsTheNewPrimary(t *testing.T) {
 	for _, r := range n.RunAll(long(t), calls) {
 		require.NoError(t, r.Err)
 	}
-	old.Do("REPLICAOF", "127.0.0.1", "1")
+	link := testserver.NewProxy(t, primary.Addr())
+	link.Cut()
+	host, port, err := net.SplitHostPort(link.Addr())
+	require.NoError(t, err)
+	old.Do("REPLICAOF", host, port)
 	addr.Store(primary.Addr())
 	for _, r := range n.RunAll(long(t), calls) {
 		require.NoError(t, r.Err)

@@ -1,0 +1,159 @@
+package redis_test
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
+)
+
+// demote makes s a replica that keeps its data, and waits forever for a full copy.
+func demote(t *testing.T, s *testserver.Redis) {
+	t.Helper()
+	primary := testserver.NewProxy(t, s.Addr())
+	primary.Cut()
+	host, port, err := net.SplitHostPort(primary.Addr())
+	require.NoError(t, err)
+	s.Do("REPLICAOF", host, port)
+}
+
+// fillPool leaves the client with n idle connections.
+func fillPool(t *testing.T, client *goredis.Client, n int) {
+	t.Helper()
+	conns := make([]*goredis.Conn, n)
+	for i := range conns {
+		conns[i] = client.Conn()
+		require.NoError(t, conns[i].Ping(long(t)).Err())
+	}
+	for _, conn := range conns {
+		require.NoError(t, conn.Close())
+	}
+}
+
+// requireRenewal waits until s has renewed a lock, and fails if this one is lost first.
+func requireRenewal(t *testing.T, s *testserver.Redis, lock fencelock.Lock) {
+	t.Helper()
+	expiry := func() any { return s.Do("PEXPIRETIME", "fencelock/"+lock.Name()) }
+	before := expiry()
+	eventually(t, func() bool { return lock.Err() != nil || expiry() != before }, "renewed or lost")
+	require.NoError(t, lock.Err())
+}
+
+func TestIdleConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
+	t.Parallel()
+	// start returns a client behind one address, and a function that moves the address on.
+	start := func(t *testing.T) (client *goredis.Client, failOver func() (primary *testserver.Redis)) {
+		t.Parallel()
+		pair := testserver.RedisPair(t)
+		address := testserver.NewProxy(t, pair.Primary.Addr())
+		client = dial(t, address.Addr(), patient, poolOf(100))
+		fillPool(t, client, rounds(40, 80))
+		return client, func() *testserver.Redis {
+			pair.Primary.FailOver(pair.Replica)
+			address.RetargetNew(pair.Replica.Addr())
+			return pair.Replica
+		}
+	}
+	t.Run("a renewal", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("waits for a third of the TTL")
+		}
+		client, failOver := start(t)
+		lock := acquire(t, open(t, client), "n", fencelock.TTL(15*time.Second))
+		requireRenewal(t, failOver(), lock)
+		release(t, lock)
+	})
+	t.Run("a new lock", func(t *testing.T) {
+		client, failOver := start(t)
+		failOver()
+		cycle(t, open(t, client), "n")
+	})
+	t.Run("MinReplicas", func(t *testing.T) {
+		client, failOver := start(t)
+		failOver()
+		cycle(t, open(t, client, redis.MinReplicas(1, 10*time.Second)), "n")
+	})
+	t.Run("a fenced write", func(t *testing.T) {
+		client, failOver := start(t)
+		primary := failOver()
+		_, err := newFence(t, client).Do(long(t), "n", 1, "return redis.call('INCR', KEYS[1])", []string{"data"})
+		require.NoError(t, err)
+		require.Equal(t, "1", primary.Do("GET", "data"))
+	})
+}
+
+func TestAnAddressOfAReplicaFailsAfterOnePassThroughThePool(t *testing.T) {
+	t.Parallel()
+	const idle = 40
+	for name, minIdle := range map[string]int{"the pool drains": 0, "the client refills the pool": idle} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := testserver.StartRedis(t)
+			client := dial(t, s.Addr(), patient, poolOf(idle), func(o *goredis.Options) { o.MinIdleConns = minIdle })
+			eventually(t, func() bool { return int(client.PoolStats().IdleConns) == minIdle }, "the pool is ready")
+			if minIdle == 0 {
+				fillPool(t, client, idle)
+			}
+			demote(t, s)
+			require.ErrorContains(t, newFence(t, client).Admit(long(t), "n", 1), "READONLY")
+			require.Less(t, s.Calls("EVALSHA", "EVAL"), 2*idle)
+		})
+	}
+}
+
+func TestAFormerPrimaryThatLacksALockDoesNotEndIt(t *testing.T) {
+	t.Parallel()
+	primary, former := testserver.StartRedis(t), testserver.StartRedis(t)
+	demote(t, former)
+	address := testserver.NewProxy(t, primary.Addr())
+	client := dial(t, address.Addr())
+	// The text of a holder would be stored by an early renewal.
+	lock := acquire(t, open(t, client, fencelock.Holder("")), "n", fencelock.TTL(6*time.Second))
+
+	address.Retarget(former.Addr())
+	fillPool(t, client, 2)
+	address.RetargetNew(primary.Addr())
+	requireRenewal(t, primary, lock)
+	require.Positive(t, former.Calls("EVAL"), "the renewal went there first")
+	release(t, lock)
+}
+
+// If these answers needed a write, WithLock would see only a failed release, and return nil.
+func TestAServerThatRefusesWritesStillReportsALoss(t *testing.T) {
+	t.Parallel()
+	take, remove := []string{"SET", "fencelock/n", "another holder"}, []string{"DEL", "fencelock/n"}
+	for name, c := range map[string]struct {
+		loss      []string
+		atRenewal bool
+	}{
+		"taken, at a renewal":     {loss: take, atRenewal: true},
+		"taken, at the release":   {loss: take},
+		"deleted, at the release": {loss: remove},
+	} {
+		for _, refusal := range refusals {
+			t.Run(name+"/"+refusal.err, func(t *testing.T) {
+				t.Parallel()
+				s := testserver.StartRedis(t)
+				err := fencelock.WithLock(long(t), open(t, dial(t, s.Addr())), "n", func(ctx context.Context, _ fencelock.Token) error {
+					s.Do(c.loss...)
+					refusal.begin(t, s)
+					if c.atRenewal {
+						<-ctx.Done()
+					}
+					return nil
+				}, fencelock.TTL(6*time.Second))
+				require.ErrorIs(t, err, fencelock.ErrLost)
+				var lost *fencelock.LostError
+				require.ErrorAs(t, err, &lost)
+				require.NotEqual(t, fencelock.Expired, lost.Reason, "the server has said so")
+			})
+		}
+	}
+}
