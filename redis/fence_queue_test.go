@@ -22,7 +22,7 @@ import (
 )
 
 // clientGivesUp is how long a simulatedClient waits for a reply. It ends between two other replies.
-const clientGivesUp = 12500 * time.Millisecond
+const clientGivesUp = 32500 * time.Millisecond
 
 // simulatedClient has a server that takes a second for each command. It is for synctest's clock.
 // Calls with the keys "lost" and "refused" fail: one times out, and the other fails at once, as it
@@ -120,7 +120,7 @@ func TestOneFailedCallOfAFenceFailsNoOther(t *testing.T) {
 					defer synctest.Wait()
 					return burst(calls, func(int) error { return f.Get(t.Context(), "n", 1, key).Err() })
 				}
-				before, failing, behind := queue(107, "data"), queue(1, key), queue(400, "data")
+				before, failing, behind := queue(467, "data"), queue(1, key), queue(800, "data")
 				assert.NoError(t, before())
 				assert.Error(t, failing())
 				assert.NoError(t, behind())
@@ -132,8 +132,9 @@ func TestOneFailedCallOfAFenceFailsNoOther(t *testing.T) {
 func TestWhichCallsOfAFenceOutlastAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ waited, timeout time.Duration }{
-		"those with a deadline":         {waited: 11 * time.Second, timeout: time.Hour},
+		"those with a deadline":         {waited: 31 * time.Second, timeout: time.Hour},
 		"those that have hardly waited": {waited: time.Second},
+		"those that have waited 23 s":   {waited: 23 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -202,10 +203,34 @@ func TestBusyFencesLeaveConnectionsForOthers(t *testing.T) {
 	}
 }
 
+func TestTheQueueOfAFenceOutlastsAStall(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the server stalls for 12 s")
+	}
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	f := newFence(t, dial(t, s.Addr(), poolOf(20), func(o *goredis.Options) {
+		o.ReadTimeout, o.MaxRetries = 10*time.Second, -1
+	}))
+	require.NoError(t, f.Admit(long(t), "n", 1))
+	s.Pause()
+	var failed atomic.Int64
+	wait := burst(400, func(int) error {
+		if f.Admit(t.Context(), "n", 1) != nil {
+			failed.Add(1)
+		}
+		return nil
+	})
+	time.Sleep(12 * time.Second)
+	s.Resume()
+	require.NoError(t, wait())
+	require.LessOrEqual(t, failed.Load(), int64(18), "only the calls in flight time out")
+}
+
 // One after the other, the calls would take 1,000 s to time out.
 func TestTheQueueOfAFenceEndsWhenItsServerFallsSilent(t *testing.T) {
 	if testing.Short() {
-		t.Skip("the calls wait for 4 s")
+		t.Skip("the calls wait for 24 s")
 	}
 	t.Parallel()
 	s := testserver.StartRedis(t)
@@ -223,7 +248,8 @@ func TestTheQueueOfAFenceEndsWhenItsServerFallsSilent(t *testing.T) {
 		}
 		return err
 	})
-	eventually(t, func() bool { return unsent.Load() == 499 }, "all but the first call fail unsent")
+	require.Eventually(t, func() bool { return unsent.Load() == 499 }, time.Minute, 50*time.Millisecond,
+		"all but the first call fail unsent")
 	require.Error(t, wait())
 	proxy.Heal()
 	require.NoError(t, f.Admit(t.Context(), "n", 1))
@@ -234,7 +260,7 @@ func TestTheQueueOfAFenceEndsWhenItsServerFallsSilent(t *testing.T) {
 // nothing about the new primary.
 func TestTheQueueOfAFenceSurvivesASentinelFailover(t *testing.T) {
 	if testing.Short() {
-		t.Skip("the calls wait for 4 s")
+		t.Skip("the calls wait for 24 s")
 	}
 	t.Parallel()
 	pair := testserver.RedisPair(t)
@@ -254,7 +280,7 @@ func TestTheQueueOfAFenceSurvivesASentinelFailover(t *testing.T) {
 	f := newFence(t, client)
 	require.NoError(t, f.Admit(long(t), "n", 1))
 
-	require.NoError(t, asker.Set(long(t), "main", "down-after-milliseconds", "5000").Err())
+	require.NoError(t, asker.Set(long(t), "main", "down-after-milliseconds", "25000").Err())
 	pair.Primary.Pause()
 	err := burst(100, func(i int) error { return f.Set(t.Context(), "n", 1, fmt.Sprint("data:", i), i) })()
 	require.ErrorContains(t, err, "1 of 100 calls failed")
