@@ -40,16 +40,22 @@ func TestArgumentsOfTheFenceMayBeReused(t *testing.T) {
 		},
 		Read: read,
 	})
-	testargs.RunWrites(t, testargs.Name(), testargs.Store{
-		Write: func(ctx context.Context, buf *testargs.Buffer, key string, token fencelock.Token, value string) error {
-			const script = "return redis.call('SET', KEYS[1], ARGV[1])"
-			keys := []string{buf.String("data/" + key)}
-			defer clear(keys)
-			_, failure := f.Do(ctx, buf.String(key), token, buf.String(script), keys, buf.Bytes(value))
-			return failure
-		},
-		Read: read,
-	})
+	for form := range 3 {
+		testargs.RunWrites(t, testargs.Name(), testargs.Store{
+			Write: func(ctx context.Context, buf *testargs.Buffer, key string, token fencelock.Token, value string) error {
+				const script = "return redis.call('SET', KEYS[1], ARGV[1])"
+				keys := []string{buf.String("data/" + key)}
+				defer clear(keys)
+				texts, values := []string{buf.String(value)}, []any{buf.Bytes(value)}
+				defer clear(texts)
+				defer clear(values)
+				forms := []any{buf.Bytes(value), texts, values}
+				_, failure := f.Do(ctx, buf.String(key), token, buf.String(script), keys, forms[form])
+				return failure
+			},
+			Read: read,
+		})
+	}
 }
 
 func TestArgumentsOfTheTokenSourceMayBeReused(t *testing.T) {

@@ -32,6 +32,11 @@ func TestExamples(t *testing.T) {
 	require.Empty(t, testlock.Printed(t, ExampleFence_Do))
 	require.Equal(t, "refused\n", testlock.Printed(t, ExampleFence_Do), "the token has written before")
 	require.Equal(t, "-3", server.Do("GET", "{stock}:left"))
+	require.Equal(t, "10000\n", testlock.Printed(t, ExampleFence_Do_manyValues))
+	require.EqualValues(t, 10_000, server.Do("SCARD", "{mailing}:recipients"))
+	require.Empty(t, testlock.Printed(t, ExampleFence_Do_expiry))
+	require.Equal(t, "3 mugs", server.Do("GET", "{cart:7}:items"))
+	require.InDelta(t, 3600, server.Do("TTL", "{cart:7}:items"), 60)
 	require.Equal(t, "the replicas are behind, so the lock was released again\n", testlock.Printed(t, ExampleMinReplicas), "there are none")
 	require.Regexp(t, `^\d+\n$`, testlock.Printed(t, ExampleNewTokens))
 }
@@ -118,6 +123,48 @@ func ExampleFence_Do() {
 		`return redis.call('DECRBY', KEYS[1], ARGV[1])`, []string{"{stock}:left"}, 3)
 	if errors.Is(err, fencelock.ErrStale) {
 		fmt.Println("refused")
+	}
+}
+
+// The script replaces a set. It loops over ARGV, because unpack(ARGV) would fail at about 8,000
+// values, and leave the set deleted.
+func ExampleFence_Do_manyValues() {
+	client := goredis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
+	defer client.Close()
+	fence, err := redis.NewFence(client)
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, token := context.Background(), fencelock.Token(1764547200000000) // as WithLock passes them
+	members := make([]string, 10_000)
+	for i := range members {
+		members[i] = fmt.Sprint("user:", i)
+	}
+	const replace = `
+		redis.call('DEL', KEYS[1])
+		for _, member in ipairs(ARGV) do redis.call('SADD', KEYS[1], member) end
+		return redis.call('SCARD', KEYS[1])`
+	size, err := fence.Do(ctx, "mailing", token, replace, []string{"{mailing}:recipients"}, members)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(size)
+}
+
+// Set would remove the key's expiry. Pass milliseconds, because a time.Duration is sent as
+// nanoseconds.
+func ExampleFence_Do_expiry() {
+	client := goredis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
+	defer client.Close()
+	fence, err := redis.NewFence(client)
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, token := context.Background(), fencelock.Token(1764547200000000) // as WithLock passes them
+	_, err = fence.Do(ctx, "cart:7", token, `return redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])`,
+		[]string{"{cart:7}:items"}, "3 mugs", time.Hour.Milliseconds())
+	if err != nil {
+		log.Fatal(err)
 	}
 }
 

@@ -33,13 +33,21 @@ import (
 // Each call is a command of its own, and the client's hooks get the values of its ctx. The Fences
 // of a client leave a part of its pool free, so a call may wait for its turn: until its ctx ends,
 // or, without a deadline, until the server stops replying. The client's timeouts do not limit that
-// wait on a slow server, so give the ctx a deadline. See docs/redis.md#many-calls-at-once.
+// wait on a slow server, so give the ctx a deadline. See [Many calls at once].
+//
+// Together, those Fences use nine tenths of each server's pool, or min(MaxActiveConns, PoolSize) / 2
+// connections if MaxActiveConns is set. A copy from WithTimeout counts as another client, and
+// clients that share one *Options can count as one. If a wrapper hides the client's Options method,
+// each Fence assumes one server and uses half of 5 × GOMAXPROCS connections.
 //
 // In a cluster and behind a sharding proxy, the data must be on the shard of the fence. So put the
 // hash tag of the data into the name of the lock and the fence: "{tenant}:item" for the key
 // "{tenant}:item:total". A name without a hash tag is its own, so "order:7" fits the key
 // "{order:7}:total". If the prefix has a hash tag, all fences and their data must have that one.
-// See [RequireHashTags], and read docs/fencing.md before you change a name that is in use.
+// See [RequireHashTags], and read [Fencing] before you change a name that is in use.
+//
+// [Many calls at once]: https://github.com/fencelock/fencelock/blob/main/docs/redis.md#many-calls-at-once
+// [Fencing]: https://github.com/fencelock/fencelock/blob/main/docs/fencing.md
 type Fence struct {
 	node     *redisnode.Node
 	prefix   string
@@ -134,7 +142,7 @@ func (f *Fence) get(ctx context.Context, name string, t fencelock.Token, key str
 // [*fencelock.StaleError]. After any other error, the value may have been written.
 //
 // value is a string, []byte, number, bool, time.Time, time.Duration or encoding.BinaryMarshaler. It is
-// stored as go-redis would store it.
+// stored as go-redis would store it. Set removes the expiry of key; use [Fence.Do] to set one.
 func (f *Fence) Set(ctx context.Context, name string, t fencelock.Token, key string, value any) error {
 	_, err := f.write(ctx, setScript, name, t, []string{key}, []any{value})
 	return err
@@ -143,11 +151,32 @@ func (f *Fence) Set(ctx context.Context, name string, t fencelock.Token, key str
 // Do admits t and runs your Lua script, in one step. The script gets its own KEYS and ARGV. Do returns the reply of
 // the script as go-redis does, so the error is redis.Nil if the script returns nothing.
 //
+// args are values as for [Fence.Set]. A single []string or []any is spread, as go-redis's Eval does.
+// Loop over a long ARGV, because Lua's unpack fails at about 8,000 values.
+//
 // If the script fails, Redis keeps what it has written until then. Such a script does not count as the one write that
 // [Fence.Strict] allows.
 func (f *Fence) Do(ctx context.Context, name string, t fencelock.Token, script string, keys []string, args ...any) (any, error) {
 	text := strings.Replace(fenceLua, "  return redis.call('SET', KEYS[1], ARGV[1])\n", script+"\n", 1)
-	return f.write(ctx, redisnode.NewScript(text), name, t, keys, args)
+	return f.write(ctx, redisnode.NewScript(text), name, t, keys, spread(args))
+}
+
+// spread returns the elements of a list that is the only argument, and otherwise args.
+func spread(args []any) []any {
+	if len(args) != 1 {
+		return args
+	}
+	switch list := args[0].(type) {
+	case []any:
+		return list
+	case []string:
+		elements := make([]any, len(list))
+		for i, s := range list {
+			elements[i] = s
+		}
+		return elements
+	}
+	return args
 }
 
 func (f *Fence) write(ctx context.Context, s *redisnode.Script, name string, t fencelock.Token, keys []string, args []any) (any, error) {
@@ -253,8 +282,11 @@ func (f *Fence) check(name string, t fencelock.Token, keys []string) (key string
 	}
 	for _, k := range keys {
 		switch {
-		case k == f.prefix+name || k == name:
+		case k == f.prefix+name:
 			err = fmt.Errorf("the key %q belongs to the lock; store the data under another key", k)
+		case k == name:
+			err = fmt.Errorf("the key %q equals the name, so a Locker with an empty prefix would keep its lock there; "+
+				"if your Locker has a prefix, give the fence another name, or else store the data under another key", k)
 		case isReserved(k):
 			err = fmt.Errorf("the key %q is reserved for fencelock; store the data under another key", k)
 		case f.node.Cluster() && redisnode.Slot(k) != redisnode.Slot(key), f.hashTags && redisnode.Hashed(k) != redisnode.Hashed(key):
@@ -270,10 +302,16 @@ func (f *Fence) check(name string, t fencelock.Token, keys []string) (key string
 // otherShard returns the error for data that no script can reach together with the fence's key.
 func (f *Fence) otherShard(data, fence string) error {
 	advice := "give it the hash tag of the fence"
+	if tag := redisnode.Hashed(data); tag != "" && !strings.Contains(tag, "}") {
+		advice = fmt.Sprintf("if the fence is new and all its keys share that slot, put %q into the name; "+
+			"otherwise give the key the hash tag of the fence", "{"+tag+"}")
+	}
 	if redisnode.Hashed(f.prefix) != f.prefix {
 		advice = fmt.Sprintf("the hash tag of the prefix %q decides the slot of every fence, so give the key that one", f.prefix)
 	}
-	return fmt.Errorf("the key %q is not in the hash slot of the fence; %s, as in %q", data, advice, "{"+redisnode.Hashed(fence)+"}:data")
+	return fmt.Errorf("the key %q is not in the hash slot of the fence; %s, as in %q; "+
+		"a renamed key starts empty, so move its data while all writers are stopped",
+		data, advice, "{"+redisnode.Hashed(fence)+"}:data")
 }
 
 // calls numbers the writes of a Fence. With each write, the server gets the numbers of all writes whose callers are waiting.

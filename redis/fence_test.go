@@ -324,3 +324,18 @@ func TestGoRedisReadsBackWhatSetStores(t *testing.T) {
 	require.Equal(t, 90*time.Second, d)
 	require.ErrorContains(t, f.Set(ctx, "n", 1, key, (*time.Time)(nil)), "nil")
 }
+
+func TestTheAdviceForARefusedKeyKeepsTheData(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	f, err := redis.NewFence(dial(t, s.Addr()), redis.RequireHashTags())
+	require.NoError(t, err)
+	s.Do("SET", "cart:7", "old")
+
+	require.ErrorContains(t, f.Set(long(t), "cart:7", 1, "fencelock/cart:7", 1), "belongs to the lock")
+	require.ErrorContains(t, f.Set(long(t), "cart:7", 1, "cart:7", 1), "give the fence another name")
+	err = f.Set(long(t), "carts", 1, "cart:7", 1)
+	require.ErrorContains(t, err, `put "{cart:7}" into the name`)
+	require.ErrorContains(t, err, "move its data while all writers are stopped")
+	require.Equal(t, "old", f.Get(long(t), "{cart:7}", 1, "cart:7").Val())
+}

@@ -11,7 +11,6 @@
 // replicates asynchronously, so a failover can lose a lock that was granted just before. Then there are two holders. The
 // later one has the greater token, so a [Fence] refuses the earlier one from the moment it has admitted the later one.
 // [MinReplicas] makes two holders less likely.
-// While two primaries serve at once, the later token can be lower; see docs/guarantees.md.
 //
 // Tokens are microseconds of the server's clock, and greater than all earlier ones. They rise after
 // a step of the clock of any size, however long the name was unused. They also rise if the server
