@@ -36,7 +36,7 @@ func queueOf(key string, responses []*pb.ResponseOp) lockQueue {
 }
 
 func (d *driver) inspect(ctx context.Context, key string) (lockQueue, error) {
-	resp, err := d.client.Txn(ctx).Then(inspectRequests(key)...).Commit()
+	resp, err := commit(ctx, d.client, nil, inspectRequests(key), nil)
 	if err != nil {
 		return lockQueue{}, err
 	}
@@ -75,7 +75,9 @@ func (d *driver) statusOf(ctx context.Context, key string, q lockQueue, left tim
 	}
 	for _, kv := range q.keys[:q.holders] {
 		if _, asked := left[kv.Lease]; !asked && kv.Lease != 0 { // a key without a lease does not expire
-			resp, failed := d.client.TimeToLive(ctx, clientv3.LeaseID(kv.Lease))
+			resp, failed := preferLeader(ctx, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
+				return d.client.TimeToLive(ctx, clientv3.LeaseID(kv.Lease))
+			})
 			if failed != nil {
 				return s, failed
 			}
@@ -112,6 +114,6 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 		allowed = clientv3.Compare(clientv3.CreateRevision(string(holder.Key)), "=", holder.CreateRevision) // it may have been created again
 		deletes = []clientv3.Op{clientv3.OpDelete(string(holder.Key))}
 	}
-	_, err = d.client.Txn(ctx).If(allowed).Then(deletes...).Commit()
+	_, err = commit(ctx, d.client, []clientv3.Cmp{allowed}, deletes, nil)
 	return err
 }

@@ -66,7 +66,9 @@ func isKept(kv *mvccpb.KeyValue) bool { return strings.HasPrefix(string(kv.Value
 
 // endKept revokes the lease of a kept key, which deletes the key.
 func (d *driver) endKept(ctx context.Context, id int64) error {
-	_, err := d.client.Revoke(ctx, clientv3.LeaseID(id))
+	_, err := preferLeader(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
+		return d.client.Revoke(ctx, clientv3.LeaseID(id))
+	})
 	if isLeaseNotFound(err) {
 		return nil
 	}

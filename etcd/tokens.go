@@ -28,7 +28,9 @@ func (t *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error)
 	if err := lease.CheckName(name); err != nil {
 		return 0, err
 	}
-	resp, err := t.client.Put(ctx, sibling(t.prefix, "tokens"), "")
+	resp, err := preferLeader(ctx, func(ctx context.Context) (*clientv3.PutResponse, error) {
+		return t.client.Put(ctx, sibling(t.prefix, "tokens"), "")
+	})
 	var token fencelock.Token
 	if err == nil {
 		token, err = firstToken(resp.Header.Revision) // the reply to a write has the revision of that write

@@ -30,14 +30,14 @@ type Etcd struct {
 // ours.
 func StartEtcd(tb testing.TB, args ...string) *Etcd {
 	tb.Helper()
-	return startEtcds(tb, etcdBinary(tb), 1, args)[0]
+	return startEtcds(tb, etcdBinary(tb), 1, args, directRoute)[0]
 }
 
 // StartOldEtcd starts an etcd 3.4.16, whose leader can end leases that were renewed.
 func StartOldEtcd(tb testing.TB) *Etcd {
 	tb.Helper()
 	path := Binary(tb, "run scripts/conda etcd-3.4.16, and add .cache/bin to PATH", "etcd-3.4.16")
-	return startEtcds(tb, path, 1, nil)[0]
+	return startEtcds(tb, path, 1, nil, directRoute)[0]
 }
 
 // SharedEtcd returns the etcd that all tests of this binary share: the one at EtcdAddrEnv, else one that is started by
@@ -53,7 +53,7 @@ func SharedEtcd(tb testing.TB) *Etcd {
 	}
 	path := etcdBinary(tb)
 	e := share(tb, func(dir string) (*Etcd, error) {
-		members, err := newEtcds(path, []string{dir}, nil)
+		members, err := newEtcds(path, []string{dir}, nil, directRoute)
 		if err != nil {
 			return nil, err
 		}
@@ -206,13 +206,13 @@ func (e *Etcd) ready(int) error {
 	return nil
 }
 
-func startEtcds(tb testing.TB, path string, size int, args []string) []*Etcd {
+func startEtcds(tb testing.TB, path string, size int, args []string, route peerRoute) []*Etcd {
 	tb.Helper()
 	dirs := make([]string, size)
 	for i := range dirs {
 		dirs[i] = tempDir(tb)
 	}
-	members, err := newEtcds(path, dirs, args)
+	members, err := newEtcds(path, dirs, args, route)
 	if err != nil {
 		tb.Fatalf("testserver: %v", err)
 	}
@@ -223,9 +223,9 @@ func startEtcds(tb testing.TB, path string, size int, args []string) []*Etcd {
 }
 
 // newEtcds starts a cluster with a member in each of the folders, on other ports if somebody else takes one first.
-func newEtcds(path string, dirs, args []string) ([]*Etcd, error) {
+func newEtcds(path string, dirs, args []string, route peerRoute) ([]*Etcd, error) {
 	for attempt := 0; ; attempt++ {
-		members, err := tryEtcds(path, dirs, args)
+		members, err := tryEtcds(path, dirs, args, route)
 		if err == nil || attempt == 10 || !strings.Contains(err.Error(), "address already in use") {
 			return members, err
 		}
@@ -236,23 +236,25 @@ func newEtcds(path string, dirs, args []string) ([]*Etcd, error) {
 	}
 }
 
-func tryEtcds(path string, dirs, args []string) (members []*Etcd, err error) {
+func tryEtcds(path string, dirs, args []string, route peerRoute) (members []*Etcd, err error) {
 	token := fmt.Sprintf("fencelock-%x", rand.Uint64())
-	var cluster []string
+	var cluster, listeners []string
 	for i := range dirs {
 		client, err1 := nextPort()
 		peer, err2 := nextPort()
 		if err := errors.Join(err1, err2); err != nil {
 			return nil, err
 		}
-		e := &Etcd{name: fmt.Sprintf("%s-%d", token, i), addr: loopback(client), peer: "http://" + loopback(peer)}
+		e := &Etcd{name: fmt.Sprintf("%s-%d", token, i), addr: loopback(client)}
+		e.peer = "http://" + route(e, loopback(peer))
+		listeners = append(listeners, "http://"+loopback(peer))
 		members, cluster = append(members, e), append(cluster, e.name+"="+e.peer)
 	}
 	for i, e := range members {
 		own := []string{
 			"--name", e.name, "--data-dir", dirs[i] + "/data", "--log-level", "warn",
 			"--listen-client-urls", "http://" + e.addr, "--advertise-client-urls", "http://" + e.addr,
-			"--listen-peer-urls", e.peer, "--initial-advertise-peer-urls", e.peer,
+			"--listen-peer-urls", listeners[i], "--initial-advertise-peer-urls", e.peer,
 			"--initial-cluster", strings.Join(cluster, ","), "--initial-cluster-token", token,
 			"--unsafe-no-fsync", // tests kill processes, not machines
 		}

@@ -11,7 +11,7 @@ type Etcds struct {
 // EtcdCluster starts a cluster of three. args are those of StartEtcd.
 func EtcdCluster(tb testing.TB, args ...string) *Etcds {
 	tb.Helper()
-	return &Etcds{tb, startEtcds(tb, etcdBinary(tb), 3, args)}
+	return &Etcds{tb, startEtcds(tb, etcdBinary(tb), 3, args, directRoute)}
 }
 
 // Addrs returns the host:port of all members.
