@@ -30,8 +30,13 @@ func check(ctx context.Context, c *cli.Command, out *output) error {
 		return err
 	}
 	defer b.close(context.Background(), closeWait) //nolint:errcheck // the locks of the trial expire
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := context.WithTimeout(ctx, b.timeout(c))
 	defer cancel()
+	if b.spareHosts > 0 {
+		for _, timeout := range b.skipDead(ctx) {
+			out.warn(fmt.Errorf("the check leaves out a host that does not answer: %w", timeout))
+		}
+	}
 	findings, incomplete := b.Check(ctx)
 	if trialIs(findings, fencelock.LevelOK) {
 		out.withhold("") // the server has let us in

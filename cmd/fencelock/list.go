@@ -31,7 +31,7 @@ func list(ctx context.Context, c *cli.Command, out *output, ops operands) error 
 		return err
 	}
 	defer b.close(context.Background(), closeWait) //nolint:errcheck // it holds no lock
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := context.WithTimeout(ctx, b.timeout(c))
 	defer cancel()
 	show := printTable
 	if out.json {

@@ -34,7 +34,7 @@ func maintain(ctx context.Context, c *cli.Command, out *output, f func(context.C
 		return err
 	}
 	defer b.close(context.Background(), closeWait) //nolint:errcheck // it holds no lock
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := context.WithTimeout(ctx, b.timeout(c))
 	defer cancel()
 	return f(ctx, b)
 }

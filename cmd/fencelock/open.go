@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/urfave/cli/v3"
+
 	"github.com/fencelock/fencelock"
 )
 
@@ -30,6 +32,21 @@ type backend struct {
 	unpruned   string                                                      // what happens to unused locks if there is no prune and they do not expire
 	disconnect func()                                                      // closes the client; nil if the Locker does it
 	warning    error                                                       // a likely mistake in the URL, which may work all the same
+	spareHosts int                                                         // how many hosts the client tries, one after the other, if the first is dead
+	skipDead   func(context.Context) []error                               // see deadHosts; set if there are spare hosts
+}
+
+// extend adds the time that dead hosts can take to a default limit.
+func (b backend) extend(limit time.Duration) time.Duration {
+	return limit + time.Duration(b.spareHosts)*defTimeout
+}
+
+// timeout returns the --timeout that the user has set, or else its extended default.
+func (b backend) timeout(c *cli.Command) time.Duration {
+	if c.IsSet("timeout") {
+		return c.Duration("timeout")
+	}
+	return b.extend(c.Duration("timeout"))
 }
 
 // opener creates a backend from a URL. Most of them do not connect to the servers yet.

@@ -40,18 +40,30 @@ func openPostgres(style func(*pgxpool.Pool, ...fencelock.Option) (*pg.Locker, er
 		if config.ConnConfig.ConnectTimeout == 0 {
 			config.ConnConfig.ConnectTimeout = defTimeout
 		}
+		dead := &deadHosts{config: config.ConnConfig.Config.Copy()}
+		config.ConnConfig.DialFunc = dead.dial
 		pool, err := pgxpool.NewWithConfig(context.Background(), config)
 		if err != nil {
 			return backend{}, err
 		}
 		l, err := style(pool, opts...)
 		b, err := with(l, err, pool.Close)
+		b.spareHosts, b.skipDead = countHosts(dead.config)-1, dead.find
 		b.migrate = migrateTables(pg.Migrate, pool)
 		b.prune = func(ctx context.Context) (int64, error) { return pg.Prune(ctx, pool) }
 		// PostgreSQL refuses such a parameter, but a pooler may ignore it, and then the URL works.
 		b.warning = a.refuseForeignTLS(maps.Keys(config.ConnConfig.RuntimeParams))
 		return b, err
 	}
+}
+
+// countHosts counts each host once, although pgx may list it both with and without TLS.
+func countHosts(config *pgconn.Config) int {
+	hosts := map[pgconn.FallbackConfig]bool{{Host: config.Host, Port: config.Port}: true}
+	for _, f := range config.Fallbacks {
+		hosts[pgconn.FallbackConfig{Host: f.Host, Port: f.Port}] = true
+	}
+	return len(hosts)
 }
 
 var mysqlStyles = map[string]opener{

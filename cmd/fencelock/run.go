@@ -174,7 +174,7 @@ func acquire(ctx context.Context, b backend, c *cli.Command, r *retrier, signals
 		switch {
 		case c.Bool("try") || c.IsSet("wait") && c.Duration("wait") == 0:
 			if c.Duration("wait") == 0 {
-				rest = defTimeout
+				rest = b.extend(defTimeout)
 			}
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, rest) // Wait(0) does not limit how long the server takes to answer

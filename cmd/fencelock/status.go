@@ -73,7 +73,7 @@ func ask(ctx context.Context, c *cli.Command, out *output, f func(ctx context.Co
 		return err
 	}
 	defer b.close(context.Background(), closeWait)
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := context.WithTimeout(ctx, b.timeout(c))
 	defer cancel()
 	if err := f(ctx, b, c.String("name")); err != nil {
 		return refusal(err)

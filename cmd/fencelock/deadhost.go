@@ -1,0 +1,46 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// deadHosts lets check wait only once for a PostgreSQL host that drops all packets. The check opens
+// many connections, and each of its steps has no more time than one dial.
+type deadHosts struct {
+	config   *pgconn.Config // with the original DialFunc
+	timeouts sync.Map       // from an address to the error of its dial
+}
+
+// find connects once, and returns the error of each dial that timed out. It leaves all other
+// errors to the check.
+func (d *deadHosts) find(ctx context.Context) (timeouts []error) {
+	config := d.config.Copy()
+	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := d.config.DialFunc(ctx, network, addr)
+		if failed, ok := errors.AsType[net.Error](err); ok && failed.Timeout() {
+			if _, known := d.timeouts.LoadOrStore(addr, err); !known {
+				timeouts = append(timeouts, err)
+			}
+		}
+		return conn, err
+	}
+	if conn, err := pgconn.ConnectConfig(ctx, config); err == nil {
+		_ = conn.Close(ctx)
+	}
+	return timeouts
+}
+
+// dial fails at once for an address at which find has timed out.
+func (d *deadHosts) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	if err, dead := d.timeouts.Load(addr); dead {
+		return nil, err.(error)
+	}
+	return d.config.DialFunc(ctx, network, addr)
+}

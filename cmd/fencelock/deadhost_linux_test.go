@@ -1,0 +1,86 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// deadHost returns an address where a dial hangs, because Linux drops the packets for a listener
+// whose backlog is full.
+func deadHost(t *testing.T) string {
+	t.Helper()
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	raw, err := listener.SyscallConn()
+	require.NoError(t, err)
+	require.NoError(t, raw.Control(func(fd uintptr) { assert.NoError(t, syscall.Listen(int(fd), 0)) }))
+	filler, err := net.Dial("tcp", listener.Addr().String()) // a backlog of 0 has room for one
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = filler.Close() })
+	return listener.Addr().String()
+}
+
+// assertAllSucceed waits for commands that run at the same time.
+func assertAllSucceed(t *testing.T, commands []*command) {
+	t.Helper()
+	for _, c := range commands {
+		code, stdout, stderr := c.wait()
+		assert.Zero(t, code, "%v\n%s%s", c.cmd.Args[1:], stdout, stderr)
+	}
+}
+
+func TestADeadSentinelStopsNoJob(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a dial to time out")
+	}
+	t.Parallel()
+	primary := testserver.StartRedis(t)
+	on := fmt.Sprintf("redis+sentinel://%s,%s,%s/main",
+		deadHost(t), testserver.RedisSentinel(t, primary), testserver.RedisSentinel(t, primary))
+	jobs := make([]*command, 24) // each asks the sentinels in a random order
+	for i := range jobs {
+		jobs[i] = fence(t, nil, "run", "--on", on, "--try", "--name", fmt.Sprint(i), "--", "true")
+	}
+	assertAllSucceed(t, jobs)
+}
+
+func TestADeadPostgresHostStopsNoCommand(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a dial to time out")
+	}
+	t.Parallel()
+	for _, scheme := range []string{"postgres", "postgres+advisory", "postgres+row"} {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			on := postgres(t, scheme)
+			assertAllSucceed(t, []*command{fence(t, nil, "migrate", "--on", on)})
+			holder := fence(t, nil, append([]string{"run", "--on", on, "--name", "held"}, script("echo ready; "+idle)...)...)
+			holder.line()
+
+			env := []string{"FENCELOCK_ON=" + strings.Replace(on, "@", "@"+deadHost(t)+",", 1)}
+			checking := fence(t, env, "check")
+			var commands []*command
+			for _, args := range []string{
+				"run --name a --try -- true", "run --name b --wait 0 -- true", "run --name c -- true",
+				"status --name held", "release --force --name held", "list", "migrate", "prune",
+			} {
+				commands = append(commands, fence(t, env, strings.Fields(args)...))
+			}
+			for _, args := range []string{"status --name d --timeout 1s", "run --name d --try --wait 1s -- true"} {
+				code, _, stderr := fence(t, env, strings.Fields(args)...).wait()
+				assert.Equal(t, exitUnreachable, code, "the user's limit holds: %s\n%s", args, stderr)
+			}
+			assertAllSucceed(t, append(commands, checking))
+			require.Contains(t, checking.err.String(), "a host that does not answer")
+		})
+	}
+}
