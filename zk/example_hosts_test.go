@@ -12,7 +12,8 @@ import (
 )
 
 // hostNames is a HostProvider that keeps the names, so that each dial resolves them again. Give
-// each server a name of its own, and each connection a hostNames of its own.
+// each server a name of its own, and each connection a hostNames of its own. It never connects
+// if DNS takes over a second, which is go-zookeeper's limit for a dial.
 type hostNames struct {
 	names          []string
 	current, tried int
