@@ -17,8 +17,11 @@
 //     dead holder ends.
 //   - [NewRow]: like NewAdvisory, but a [TxLock] and the lock exclude each other.
 //
-// [TxLock] locks a name until your own transaction ends. [WithFence] runs a transaction unless the fence has
-// admitted a later holder, and [NewFence] makes the same check in a transaction of yours.
+// [WithFence] runs a transaction unless the fence has admitted a later holder, and [NewFence] makes
+// the same check in a transaction of yours.
+//
+// If every job on your data is one transaction, use [WithTxLock], which needs neither a Locker nor
+// a fence. [TxLock] takes the same lock in a transaction that somebody else has begun.
 //
 // # Tokens
 //

@@ -18,9 +18,12 @@ const week = int64(7 * 24 * time.Hour / time.Microsecond)
 // pruneBatch is how many rows one statement deletes at most.
 const pruneBatch = 500
 
-// Prune deletes the rows of names that nobody has used for 7 days, and returns the number of names. It may run at any time.
+// Prune deletes the rows of names that nobody has used for 7 days, and returns the number of names.
 // Call it now and then if you lock names that are used only once, such as order numbers. It leaves the rows of fences alone,
 // because they must live as long as the data. Of the options, only TablePrefix is allowed here.
+//
+// On a small table, it can wait for an open transaction of [WithTxLock] or [TxLock], and block other
+// names meanwhile. Their leases can then expire, so call it when no long transaction holds a lock.
 func Prune(ctx context.Context, db *sql.DB, opts ...fencelock.Option) (int64, error) {
 	t, _, err := only("Prune", opts, option.ForTables)
 	if err == nil {

@@ -31,8 +31,11 @@ type TxToken int64
 //	...
 //	err = fence.Admit(ctx, name, fencelock.Token(token)) // the fence of tx
 //
-// TxLock should be the first statement of the transaction. Under REPEATABLE READ, which is the default, all reads of a
-// transaction show the data as it was at the first read. If that was before TxLock, the data may be out of date.
+// Prefer [WithTxLock]. TxLock is for a transaction that somebody else begins, and for a second name
+// that nobody leases. It does not exclude a lease, and each of its waiters takes a connection.
+//
+// Read nothing before the last TxLock, unless the level is READ COMMITTED. Under REPEATABLE READ,
+// which is the default, all reads of a transaction show the data as it was at the first read.
 // TxLock itself is no such read, so you can lock several names before you read. [Fence.Admit] is one.
 //
 // DDL, such as CREATE TABLE or TRUNCATE, commits the transaction without an error, and so do LOCK

@@ -11,13 +11,13 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// ErrCommitUnknown means that [WithFence] has sent its COMMIT, but got no clear answer. The
-// transaction may have been committed or not: read the data before you repeat the work.
+// ErrCommitUnknown means that [WithFence] or [WithTxLock] has sent its COMMIT, but got no clear
+// answer. The transaction may have been committed or not: read the data before you repeat the work.
 var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 
-// ErrTxEnded means that the transaction of [WithFence] had ended before its function returned. DDL,
-// LOCK TABLES and COMMIT do that, and commit what was written before them. A deadlock whose error the
-// function has ignored does it, too, and rolls that back.
+// ErrTxEnded means that the transaction of [WithFence] or [WithTxLock] had ended before its
+// function returned. DDL, LOCK TABLES and COMMIT do that, and commit what was written before them.
+// A deadlock whose error the function has ignored does it, too, and rolls that back.
 var ErrTxEnded = errors.New("fencelock: the transaction ended before the function returned, and what it wrote " +
 	"until then may be committed; run no DDL, LOCK TABLES or COMMIT in it, and return the error of a deadlock")
 
@@ -27,7 +27,8 @@ const (
 	idleKey      option.Key = "mysql.IdleTimeout"
 )
 
-// Isolation sets the isolation level of [WithFence]. The default is that of the connection.
+// Isolation sets the isolation level of [WithFence] or [WithTxLock]. The default of WithFence is
+// that of the connection, and that of WithTxLock is READ COMMITTED.
 func Isolation(level sql.IsolationLevel) fencelock.Option {
 	return func(s *option.Set) { s.Put(isolationKey, level) }
 }
@@ -38,10 +39,10 @@ func Strict() fencelock.Option {
 	return func(s *option.Set) { s.Put(strictKey, true) }
 }
 
-// IdleTimeout sets how long the transaction of [WithFence] may pause between two statements. Then the
-// server closes its connection and rolls it back, so that a stopped process does not block the next
-// holder. The default is 10 s. The server counts whole seconds, rounded up, and at most 365 days. With
-// 0, the settings of the connection apply.
+// IdleTimeout sets how long the transaction of [WithFence] or [WithTxLock] may pause between two
+// statements. Then the server closes its connection and rolls it back, so that a stopped process
+// does not block the next holder. The default is 10 s. The server counts whole seconds, rounded up,
+// and at most 365 days. With 0, the settings of the connection apply.
 func IdleTimeout(d time.Duration) fencelock.Option {
 	return func(s *option.Set) { s.Put(idleKey, d) }
 }

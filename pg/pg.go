@@ -15,8 +15,8 @@
 //   - [NewAdvisory]: pg_advisory_lock, on a separate connection for each lock. Only these locks can be shared.
 //   - [NewRow]: a locked row, in a transaction that stays open on a separate connection.
 //
-// [TxLock] locks a name until your own transaction ends. Use it if one transaction does all the work. It also excludes the
-// locks of NewAdvisory.
+// If every job on your data is one transaction, use [WithTxLock], which needs no Locker. [TxLock]
+// takes the same lock in a transaction that somebody else has begun.
 //
 // # Tokens
 //
@@ -26,8 +26,8 @@
 // server loses a commit that it has acknowledged, there may be two holders, and the later one has the higher token. With
 // fsync=off, every crash of the machine can lose commits.
 //
-// [NewFence] checks the token in the transaction that writes. It refuses a former holder once it
-// has admitted a later one.
+// [WithFence] runs a transaction unless the fence has admitted a later holder, and [NewFence] makes
+// the same check in a transaction of yours.
 //
 // # The pool
 //

@@ -20,6 +20,9 @@ type TxToken int64
 // connection and ends tx. With fencelock.Wait(0) it makes one attempt. If somebody else has the lock, the error matches
 // fencelock.ErrHeld and tx can go on.
 //
+// Prefer [WithTxLock]. TxLock is for a transaction that somebody else begins, and for a second name
+// that nobody leases. It does not exclude a lease, and each of its waiters takes a connection.
+//
 // The wait is an ordinary statement of tx. So your lock_timeout and statement_timeout also end it, and CREATE INDEX
 // CONCURRENTLY waits for it.
 //

@@ -14,9 +14,9 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// ErrCommitUnknown means that [WithFence] has sent COMMIT and does not know the outcome, because the
-// connection or ctx has ended. The transaction may have been committed, so read before you repeat it.
-// Packages pgsql and mysql use the same value.
+// ErrCommitUnknown means that [WithFence] or [WithTxLock] has sent COMMIT and does not know the
+// outcome, because the connection or ctx has ended. The transaction may have been committed, so
+// read before you repeat it. Packages pgsql and mysql use the same value.
 var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 
 // WithFence runs fn in a transaction, unless the fence has admitted a later holder of the lock. It
@@ -74,9 +74,10 @@ func WithFence(
 
 const isolationKey option.Key = "pg.Isolation"
 
-// Isolation is the isolation level of [WithFence]. The default is that of the database, usually READ
-// COMMITTED. Under a stricter level, WithFence fails with SQLSTATE 40001 if it had to wait for the
-// commit of the previous holder. Then call it again.
+// Isolation is the isolation level of [WithFence] or [WithTxLock]. The default is that of the
+// database, usually READ COMMITTED. Under a stricter level, WithFence fails with SQLSTATE 40001 if
+// it had to wait for the commit of the previous holder. Then call it again. WithTxLock starts again
+// by itself.
 func Isolation(level pgx.TxIsoLevel) fencelock.Option {
 	return func(s *option.Set) { s.Put(isolationKey, level) }
 }
@@ -85,9 +86,10 @@ func Isolation(level pgx.TxIsoLevel) fencelock.Option {
 // fencelock.ErrStale. So a call that is repeated after [ErrCommitUnknown] cannot write twice.
 func Strict() fencelock.Option { return pgstore.Strict() }
 
-// IdleTimeout is how long the transaction of [WithFence] may wait for its next statement before the
-// server ends it. This bounds how long a frozen holder delays the next one. The default is 10 seconds,
-// and the maximum is 24 days. Zero leaves the server's own settings in force.
+// IdleTimeout is how long the transaction of [WithFence] or [WithTxLock] may wait for its next
+// statement before the server ends it. This bounds how long a frozen holder delays the next one.
+// The default is 10 seconds, and the maximum is 24 days. Zero leaves the server's own settings in
+// force.
 //
 // It applies to this transaction only, so it also works behind PgBouncer. Over TCP to a server on
 // Linux, it also ends a transaction whose client has stopped reading a result. It does not end a

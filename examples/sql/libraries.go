@@ -7,7 +7,6 @@ import (
 	"github.com/jmoiron/sqlx"
 	"gorm.io/gorm"
 
-	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
@@ -19,20 +18,30 @@ func newSQLLocker(ctx context.Context, db *sql.DB) (*pgsql.Locker, error) {
 	return pgsql.NewLease(db, schema)
 }
 
-func withGORM(ctx context.Context, db *gorm.DB, name string, token fencelock.Token, fn func(*gorm.DB) error) error {
+// inGORM turns fn into the function of WithTxLock or WithFence.
+func inGORM(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) func(*sql.Tx) error {
+	return func(tx *sql.Tx) error {
+		session := db.Session(&gorm.Session{Context: ctx, NewDB: true})
+		session.Statement.ConnPool = tx // as gorm.DB.Begin does
+		return fn(session)
+	}
+}
+
+func addWithGORM(ctx context.Context, db *gorm.DB, id string, amount int64) error {
 	pool, err := db.DB()
 	if err != nil {
 		return err
 	}
-	return pgsql.WithFence(ctx, pool, name, token, func(tx *sql.Tx) error {
-		session := db.Session(&gorm.Session{Context: ctx, NewDB: true})
-		session.Statement.ConnPool = tx // as gorm.DB.Begin does
-		return fn(session)
-	})
+	return pgsql.WithTxLock(ctx, pool, "invoices/"+id, inGORM(ctx, db, func(tx *gorm.DB) error {
+		var v invoice
+		if failure := tx.First(&v, "id = ?", id).Error; failure != nil {
+			return failure
+		}
+		return tx.Model(&v).Update("total", v.Total+amount).Error
+	}))
 }
 
-func withSqlx(ctx context.Context, db *sqlx.DB, name string, token fencelock.Token, fn func(*sqlx.Tx) error) error {
-	return pgsql.WithFence(ctx, db.DB, name, token, func(tx *sql.Tx) error {
-		return fn(&sqlx.Tx{Tx: tx, Mapper: db.Mapper})
-	})
+// inSqlx turns fn into the function of WithTxLock or WithFence.
+func inSqlx(db *sqlx.DB, fn func(*sqlx.Tx) error) func(*sql.Tx) error {
+	return func(tx *sql.Tx) error { return fn(&sqlx.Tx{Tx: tx, Mapper: db.Mapper}) }
 }

@@ -1,10 +1,13 @@
 package sql
 
 import (
+	"database/sql"
 	"errors"
+	"sync"
 	"testing"
 
 	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
@@ -12,14 +15,20 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
 var errUndo = errors.New("undo it")
 
-func TestTheRecipesWriteInTheFencedTransaction(t *testing.T) {
+func TestTheRecipesWriteInTheGuardedTransaction(t *testing.T) {
 	t.Parallel()
+	t.Run("defaults", func(t *testing.T) { writeWithRecipes(t, &gorm.Config{}) })
+	t.Run("PrepareStmt", func(t *testing.T) { writeWithRecipes(t, &gorm.Config{PrepareStmt: true}) })
+}
+
+func writeWithRecipes(t *testing.T, config *gorm.Config) {
 	ctx, server := t.Context(), testserver.SharedPostgres(t).NewDatabase(t)
-	orm, err := gorm.Open(postgres.Open(server.URL()))
+	orm, err := gorm.Open(postgres.Open(server.URL()), config)
 	require.NoError(t, err)
 	pool, err := orm.DB()
 	require.NoError(t, err)
@@ -30,9 +39,9 @@ func TestTheRecipesWriteInTheFencedTransaction(t *testing.T) {
 	db := sqlx.NewDb(pool, "pgx")
 
 	// Each function adds an invoice, reads it back, and then returns result.
-	for library, add := range map[string]func(id string, token fencelock.Token, result error) error{
-		"GORM": func(id string, token fencelock.Token, result error) error {
-			return withGORM(ctx, orm, "GORM", token, func(tx *gorm.DB) error {
+	for library, add := range map[string]func(id string, result error) func(*sql.Tx) error{
+		"GORM": func(id string, result error) func(*sql.Tx) error {
+			return inGORM(ctx, orm, func(tx *gorm.DB) error {
 				require.NoError(t, tx.Transaction(func(nested *gorm.DB) error { return nested.Create(&invoice{id, 1}).Error }))
 				require.NoError(t, tx.Save(&invoice{id, 2}).Error)
 				var got invoice
@@ -41,8 +50,8 @@ func TestTheRecipesWriteInTheFencedTransaction(t *testing.T) {
 				return result
 			})
 		},
-		"sqlx": func(id string, token fencelock.Token, result error) error {
-			return withSqlx(ctx, db, "sqlx", token, func(tx *sqlx.Tx) error {
+		"sqlx": func(id string, result error) func(*sql.Tx) error {
+			return inSqlx(db, func(tx *sqlx.Tx) error {
 				query, args, failure := db.BindNamed("INSERT INTO invoices VALUES (:id, :total)", invoice{id, 2})
 				require.NoError(t, failure)
 				tx.MustExecContext(ctx, query, args...)
@@ -53,11 +62,20 @@ func TestTheRecipesWriteInTheFencedTransaction(t *testing.T) {
 			})
 		},
 	} {
-		require.NoError(t, add(library, 5, nil))
-		require.ErrorIs(t, add(library+" undone", 5, errUndo), errUndo)
-		require.ErrorIs(t, add(library+" stale", 4, nil), fencelock.ErrStale)
+		require.NoError(t, pgsql.WithFence(ctx, pool, library, 5, add(library, nil)))
+		require.ErrorIs(t, pgsql.WithFence(ctx, pool, library, 5, add("undone", errUndo)), errUndo)
+		require.ErrorIs(t, pgsql.WithFence(ctx, pool, library, 4, add("stale", nil)), fencelock.ErrStale)
+		require.NoError(t, pgsql.WithTxLock(ctx, pool, "locked", add(library+" locked", nil)))
+		require.ErrorIs(t, pgsql.WithTxLock(ctx, pool, "locked", add("undone", errUndo)), errUndo)
 	}
 	var ids []string
 	require.NoError(t, orm.Model(&invoice{}).Pluck("id", &ids).Error, "the *gorm.DB itself is not bound to a transaction")
-	require.ElementsMatch(t, []string{"GORM", "sqlx"}, ids)
+	require.ElementsMatch(t, []string{"GORM", "GORM locked", "sqlx", "sqlx locked"}, ids)
+
+	var adding sync.WaitGroup
+	for range 20 {
+		adding.Go(func() { assert.NoError(t, addWithGORM(ctx, orm, "GORM locked", 1)) })
+	}
+	adding.Wait()
+	require.Equal(t, []string{"22"}, server.Strings("SELECT total FROM invoices WHERE id = 'GORM locked'"))
 }

@@ -25,6 +25,7 @@ func openMySQL(dsn string) (*sql.DB, *mysql.Locker, error) {
 	return db, locker, nil
 }
 
+// payInvoiceMySQL and addToInvoiceMySQL show two ways. Use only one of them for the same data.
 func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id string) error {
 	name := "invoices/" + id // of the lock and of the fence
 	return fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
@@ -36,22 +37,12 @@ func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id s
 }
 
 func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id string, amount int64) error {
-	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
+	return mysql.WithTxLock(ctx, db, "invoices/"+id, func(tx *sql.Tx) error {
+		var total int64
+		if err := tx.QueryRowContext(ctx, `SELECT total FROM invoices WHERE id = ?`, id).Scan(&total); err != nil {
+			return err
+		}
+		_, err := tx.ExecContext(ctx, `UPDATE invoices SET total = ? WHERE id = ?`, total+amount, id)
 		return err
-	}
-	defer tx.Rollback() //nolint:errcheck // does nothing after Commit
-	version, err := mysql.TxLock(ctx, tx, "invoices/"+id) // the first statement of the transaction
-	if err != nil {
-		return err
-	}
-	var total int64
-	if err := tx.QueryRowContext(ctx, `SELECT total FROM invoices WHERE id = ?`, id).Scan(&total); err != nil {
-		return err
-	}
-	_, err = tx.ExecContext(ctx, `UPDATE invoices SET total = ?, version = ? WHERE id = ?`, total+amount, int64(version), id)
-	if err != nil {
-		return err
-	}
-	return tx.Commit()
+	})
 }

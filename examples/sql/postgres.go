@@ -19,6 +19,7 @@ func newPostgresLocker(ctx context.Context, pool *pgxpool.Pool) (*pg.Locker, err
 	return pg.NewLease(pool)
 }
 
+// payInvoice and addToInvoice show two ways. Use only one of them for the same data.
 func payInvoice(ctx context.Context, pool *pgxpool.Pool, locker *pg.Locker, id string) error {
 	name := "invoices/" + id // of the lock and of the fence
 	return fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
@@ -51,16 +52,12 @@ func deleteInvoice(ctx context.Context, pool *pgxpool.Pool, id string, token fen
 }
 
 func addToInvoice(ctx context.Context, pool *pgxpool.Pool, id string, amount int64) error {
-	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		version, err := pg.TxLock(ctx, tx, "invoices/"+id)
-		if err != nil {
-			return err
-		}
+	return pg.WithTxLock(ctx, pool, "invoices/"+id, func(tx pgx.Tx) error {
 		var total int64
 		if err := tx.QueryRow(ctx, `SELECT total FROM invoices WHERE id = $1`, id).Scan(&total); err != nil {
 			return err
 		}
-		_, err = tx.Exec(ctx, `UPDATE invoices SET total = $2, version = $3 WHERE id = $1`, id, total+amount, int64(version))
+		_, err := tx.Exec(ctx, `UPDATE invoices SET total = $2 WHERE id = $1`, id, total+amount)
 		return err
 	})
 }

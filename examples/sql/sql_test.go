@@ -25,7 +25,6 @@ const invoices = `CREATE TABLE invoices (
 	title       varchar(99) NOT NULL DEFAULT '',
 	total       bigint NOT NULL DEFAULT 0,
 	paid        bigint NOT NULL DEFAULT 0,
-	version     bigint NOT NULL DEFAULT 0,
 	fence_token bigint NOT NULL DEFAULT 0
 )`
 
@@ -38,7 +37,7 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	locker, err := newPostgresLocker(ctx, pool)
 	require.NoError(t, err)
 	defer locker.Close(ctx)
-	db.Exec(invoices + "; GRANT ALL ON invoices TO fencelock; INSERT INTO invoices (id, total) VALUES ('a', 5), ('b', 0)")
+	db.Exec(invoices + "; GRANT ALL ON invoices TO fencelock; INSERT INTO invoices (id, total) VALUES ('a', 5), ('b', 0), ('c', 0)")
 
 	require.NoError(t, payInvoice(ctx, pool, locker, "a"))
 	require.Equal(t, []string{"5"}, db.Strings("SELECT paid FROM invoices WHERE id = 'a'"))
@@ -49,18 +48,18 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	tx, err := pool.Begin(ctx)
 	require.NoError(t, err)
 	defer tx.Rollback(context.Background())
-	_, err = pg.TxLock(ctx, tx, "invoices/b")
+	_, err = pg.TxLock(ctx, tx, "invoices/c")
 	require.NoError(t, err)
-	_, err = tx.Exec(ctx, "UPDATE invoices SET total = 100 WHERE id = 'b'")
+	_, err = tx.Exec(ctx, "UPDATE invoices SET total = 100 WHERE id = 'c'")
 	require.NoError(t, err)
 	added := make(chan error, 1)
-	go func() { added <- addToInvoice(ctx, pool, "b", 1) }()
+	go func() { added <- addToInvoice(ctx, pool, "c", 1) }()
 	testlock.Eventually(t, func() bool {
 		return len(db.Strings("SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")) == 1
 	}, "the second transaction waits")
 	require.NoError(t, tx.Commit(ctx))
 	require.NoError(t, <-added)
-	require.Equal(t, []string{"101|t"}, db.Strings("SELECT total, version > 0 FROM invoices WHERE id = 'b'"), "it has read what was written before")
+	require.Equal(t, []string{"101"}, db.Strings("SELECT total FROM invoices WHERE id = 'c'"), "it has read what was written before")
 
 	require.NoError(t, deleteInvoice(ctx, pool, "b", later()))
 	require.Equal(t, []string{"fencelock/invoices/a"}, db.Strings("SELECT name FROM fencelock_fences"))
@@ -120,7 +119,7 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, err)
 	defer locker.Close(ctx)
 	server.Exec(invoices)
-	server.Exec("INSERT INTO invoices (id, total) VALUES ('a', 5), ('b', 0)")
+	server.Exec("INSERT INTO invoices (id, total) VALUES ('a', 5), ('b', 0), ('c', 0)")
 
 	require.NoError(t, payInvoiceMySQL(ctx, db, locker, "a"))
 	require.Equal(t, []string{"5"}, server.Strings("SELECT paid FROM invoices WHERE id = 'a'"))
@@ -135,16 +134,16 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 	tx, err = db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	defer tx.Rollback()
-	_, err = mysql.TxLock(ctx, tx, "invoices/b")
+	_, err = mysql.TxLock(ctx, tx, "invoices/c")
 	require.NoError(t, err)
-	_, err = tx.ExecContext(ctx, "UPDATE invoices SET total = 100 WHERE id = 'b'")
+	_, err = tx.ExecContext(ctx, "UPDATE invoices SET total = 100 WHERE id = 'c'")
 	require.NoError(t, err)
 	added := make(chan error, 1)
-	go func() { added <- addToInvoiceMySQL(ctx, db, "b", 1) }()
+	go func() { added <- addToInvoiceMySQL(ctx, db, "c", 1) }()
 	testlock.Eventually(t, func() bool { return server.Count("Innodb_row_lock_current_waits") > 0 }, "the second transaction waits")
 	require.NoError(t, tx.Commit())
 	require.NoError(t, <-added)
-	require.Equal(t, []string{"101|1"}, server.Strings("SELECT total, version > 0 FROM invoices WHERE id = 'b'"), "it has read what was written before")
+	require.Equal(t, []string{"101"}, server.Strings("SELECT total FROM invoices WHERE id = 'c'"), "it has read what was written before")
 
 	server.Exec("DELETE FROM fencelock_fences WHERE lock_key = UNHEX(SHA2('fencelock/invoices/b', 256))") // as in docs/fencing.md
 	require.Equal(t, []string{"fencelock/invoices/a"}, server.Strings("SELECT name FROM fencelock_fences"))

@@ -12,6 +12,9 @@
 //		return pgsql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error { ... }, schema)
 //	})
 //
+// If every job on your data is one transaction, use [WithTxLock] instead, which needs neither a
+// Locker nor a fence.
+//
 // The tables and statements are those of package pg. So the leases of the two packages exclude each
 // other, as do their TxLocks, and they share fences and tokens. Only package pg has session locks, and
 // only its waiters are notified; here they poll.

@@ -18,6 +18,9 @@ type TxToken int64
 // details. It waits until ctx ends, which also ends tx. With fencelock.Wait(0) it makes one attempt;
 // if the error matches fencelock.ErrHeld, tx can go on. After any other error, roll tx back.
 //
+// Prefer [WithTxLock]. TxLock is for a transaction that somebody else begins, and for a second name
+// that nobody leases. It does not exclude a lease, and each of its waiters takes a connection.
+//
 // The lock cannot be lost while tx can still commit, so writes in tx need no fence if only TxLock
 // locks that name. Do not use the name for a lease too.
 //

@@ -11,6 +11,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/recipetest"
 	"github.com/fencelock/fencelock/examples/sql/testdata/withent/ent"
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -27,6 +28,10 @@ func open(t *testing.T) (db *sql.DB, unfenced *ent.Client) {
 	unfenced = ent.NewClient(ent.Driver(entsql.OpenDB(dialect.Postgres, db)))
 	require.NoError(t, unfenced.Schema.Create(t.Context()))
 	return db, unfenced
+}
+
+func withEnt(ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(*ent.Client) error) error {
+	return pgsql.WithFence(ctx, db, name, token, inEnt(fn))
 }
 
 func total(ctx context.Context, client *ent.Client, id string) (int64, error) {
@@ -76,9 +81,9 @@ func TestOnlyAnErrorRollsBack(t *testing.T) {
 		return tx.Rollback() // does nothing
 	}))
 	undo := errors.New("undo it")
-	require.ErrorIs(t, withEnt(ctx, db, "a", 1, func(client *ent.Client) error {
+	require.ErrorIs(t, pgsql.WithTxLock(ctx, db, "a", inEnt(func(client *ent.Client) error {
 		require.NoError(t, setTotal(ctx, client, "a", 2))
 		return undo
-	}), undo)
+	})), undo)
 	require.EqualValues(t, 1, unfenced.Invoice.GetX(ctx, "a").Total)
 }
