@@ -22,9 +22,11 @@ type Option func(*option.Set)
 //
 // A living holder renews its lock every third of the TTL. So the TTL does not limit how long a lock
 // can be held, and long work needs no long TTL. Others wait for up to a TTL after a holder has died,
-// and on some backends also after a waiter has vanished; see docs/guarantees.md.
+// and on some backends also after a waiter has vanished; see [docs/guarantees.md].
 //
 // ZooKeeper limits the TTL, and may notice a death one tick of its clock later; see package zk.
+//
+// [docs/guarantees.md]: https://github.com/fencelock/fencelock/blob/main/docs/guarantees.md
 func TTL(d time.Duration) Option {
 	return func(s *option.Set) { s.TTL = d; s.Give(option.TTL) }
 }
@@ -34,7 +36,7 @@ func TTL(d time.Duration) Option {
 //
 // When the time is over, the error matches [ErrHeld], or context.DeadlineExceeded if the server has
 // not answered at all. As after the end of its ctx, Acquire may need up to 100 ms more to return.
-// A positive value below a microsecond lacks its unit, and is refused.
+// Wait(5) would mean 5 ns, so a positive value below a microsecond is refused.
 func Wait(max time.Duration) Option {
 	return func(s *option.Set) { s.Wait = max; s.Give(option.Wait) }
 }
@@ -42,7 +44,7 @@ func Wait(max time.Duration) Option {
 // Backoff sets the shortest and the longest pause between two attempts of a waiting process, if the
 // backend has to be polled. The default is 5 ms to 250 ms. The pauses double from min to max and
 // are randomised. A pause never lasts longer than the holder can keep the lock without renewing it.
-// A value below a microsecond lacks its unit, and counts as a millisecond.
+// Backoff(5, 250) would mean nanoseconds, so a value below a microsecond counts as a millisecond.
 //
 // SQL leases use only the option of their Locker, and derive their pauses from their place in the
 // queue. Unless the server notifies them, the pauses there range from a quarter of min to 50 ms, or
@@ -78,7 +80,7 @@ func MinToken(t Token) Option {
 // says why.
 //
 // The lock stays taken even if the process exits after the release. There is one exception: locks
-// that belong to a session with the server, as those of ZooKeeper and most of the SQL locks do, are
+// that belong to a session with the server, as those of ZooKeeper, NewAdvisory and NewRow do, are
 // free when the process exits. There, Close of the Locker waits until d is over, or until its ctx
 // ends.
 //
@@ -136,8 +138,10 @@ func Passes(n int) Option {
 // All users of a lock need the same prefix and the same name. Do not move text from one to the other:
 // depending on the backend, the prefix "a" with the name "/x" and the prefix "a/" with the name "x"
 // are two locks, or one lock with two token counters. Two services never share a lock if neither of
-// their prefixes begins with the other one. Read docs/fencing.md before you change a prefix or a
+// their prefixes begins with the other one. Read [docs/fencing.md] before you change a prefix or a
 // name that is in use.
+//
+// [docs/fencing.md]: https://github.com/fencelock/fencelock/blob/main/docs/fencing.md
 func Prefix(p string) Option {
 	p = strings.Clone(p)
 	return func(s *option.Set) { s.Prefix = p; s.Give(option.Prefix) }

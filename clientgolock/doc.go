@@ -1,6 +1,6 @@
 // Package clientgolock lets client-go's leaderelection, and with it the Manager of
 // controller-runtime, elect a leader on any [fencelock.Locker]. The leader gets a fencing token from
-// [Lock.Token]. The package is a module of its own; docs/kubernetes.md has a whole recipe.
+// [Lock.Token]. The package is a module of its own; [docs/kubernetes.md] has a whole recipe.
 //
 // # The margin
 //
@@ -36,4 +36,6 @@
 // work goes on; [Lock.Token] fails then.
 //
 // The elector's options Coordinated and, in newer versions of client-go, Recovery are not supported.
+//
+// [docs/kubernetes.md]: https://github.com/fencelock/fencelock/blob/main/docs/kubernetes.md
 package clientgolock

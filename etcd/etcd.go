@@ -23,7 +23,7 @@
 // A token is the revision in which the holder's key was created, times 4096. No clock is involved. The revision only goes
 // back if the cluster is restored from a snapshot. So raise it then, with etcdutl snapshot restore --bump-revision. With
 // [fencelock.MinToken] you notice if somebody has forgotten that. Stop all clients before the
-// restore; see docs/consensus.md.
+// restore; see [docs/consensus.md].
 //
 // # How it works
 //
@@ -99,6 +99,8 @@
 //
 // If the member that would notify a waiting process hangs, a free lock can stay unused for a third of the TTL, but not for
 // more than 10 seconds. Then the process asks another member.
+//
+// [docs/consensus.md]: https://github.com/fencelock/fencelock/blob/main/docs/consensus.md
 package etcd
 
 import (

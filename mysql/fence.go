@@ -66,7 +66,7 @@ func (f *Fence) Strict() *Fence {
 // data since then.
 var ErrReadBefore = errors.New("fencelock: the transaction read data before it called Admit, and somebody else has written since then; roll back, and call Admit first")
 
-// Admit claims name for t; see fencelock.Fence. It should be the first statement of the transaction.
+// Admit admits t for name; see fencelock.Fence. It should be the first statement of the transaction.
 //
 // Under REPEATABLE READ, which is the default, all reads of a transaction show the data as it was at the first read. If
 // another holder has written between that first read and Admit, the transaction would overwrite the change with old
@@ -156,8 +156,10 @@ var ErrNoRow = sqlkit.ErrNoRow
 // clientFoundRows=true.
 //
 // The UPDATE above is safe only if it depends on no earlier read. Otherwise, commit the token before
-// you read, and require an equal token in the write; see docs/sql.md#a-token-in-the-row. If a
+// you read, and require an equal token in the write; see [docs/sql.md#a-token-in-the-row]. If a
 // failover has lost that admission, the error is neither a StaleError nor ErrNoRow.
+//
+// [docs/sql.md#a-token-in-the-row]: https://github.com/fencelock/fencelock/blob/main/docs/sql.md#a-token-in-the-row
 func StaleOrMissing(ctx context.Context, tx *sql.Tx, name string, t fencelock.Token, query string, args ...any) error {
 	if tx == nil {
 		return fmt.Errorf("fencelock: mysql.StaleOrMissing: %w", errNilTx)

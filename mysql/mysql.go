@@ -9,7 +9,7 @@
 //	err = fencelock.WithLock(ctx, locker, "invoices/2026-11", work)
 //
 // There are three kinds of locks. Locks of different kinds do not exclude each other. The page
-// docs/mysql.md lists the servers, settings and grants that they need.
+// [docs/mysql.md] lists the servers, settings and grants that they need.
 //
 //   - [NewLease]: a row says who has the lock and until when. The lock needs no connection of its own, so this kind suits
 //     many locks, proxies and poolers. Choose it unless you have a reason not to.
@@ -36,6 +36,8 @@
 // parseTime. If the DSN has a readTimeout, it must be longer than 30 seconds for NewAdvisory and NewRow, because waiting
 // processes wait that long for one reply. These two refuse Galera clusters and replication groups with several primaries,
 // whose servers do not share GET_LOCK and row locks. Their locks are lost when the server becomes read-only.
+//
+// [docs/mysql.md]: https://github.com/fencelock/fencelock/blob/main/docs/mysql.md
 package mysql
 
 import (

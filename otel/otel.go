@@ -8,8 +8,8 @@
 //	err = pg.WithFence(ctx, pool, name, token, write)
 //	observer.Checked(ctx, name, err) // counts the writes that the fence refuses
 //
-// docs/metrics.md shows how to use it with Prometheus, and which alerts are useful. These are the metrics. All have the
-// attributes given by [Attributes]:
+// [docs/guide.md] shows how to use it with Prometheus, and [docs/metrics.md] which alerts are useful.
+// These are the metrics. All have the attributes given by [Attributes]:
 //
 //	fencelock.acquisitions    counter    {acquisition}  fencelock.result, fencelock.passed
 //	fencelock.wait.duration   histogram  s              fencelock.result, fencelock.passed
@@ -39,6 +39,9 @@
 // for each invoice.
 //
 // In names, errors and attributes, bytes that are not UTF-8 are exported as U+FFFD.
+//
+// [docs/guide.md]: https://github.com/fencelock/fencelock/blob/main/docs/guide.md
+// [docs/metrics.md]: https://github.com/fencelock/fencelock/blob/main/docs/metrics.md
 package otel
 
 import (

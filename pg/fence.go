@@ -19,16 +19,18 @@ import (
 // come from any backend.
 //
 // Admit locks the row of the fence until the transaction ends, so no later holder is admitted between this check and
-// your commit. Call it before you read what you will write. A rollback also undoes the claim.
+// your commit. Call it before you read what you will write. A rollback also undoes the admission.
 //
 // If the transaction of an earlier holder has locked the row, Admit waits for its end, but not longer than 10 seconds.
-// So that a process that hangs between Admit and COMMIT does not block all later holders, set a limit in the URL of
-// your pool, such as idle_in_transaction_session_timeout=10s. The server then ends its transaction.
+// So that a process that hangs between Admit and COMMIT does not block all later holders, set
+// idle_in_transaction_session_timeout for the role; see [docs/postgres.md#idle-transactions].
 //
 // Under REPEATABLE READ or SERIALIZABLE, Admit fails with SQLSTATE 40001 if it had to wait, or if the transaction has
 // already read old data. Then run the transaction again.
 //
 // A Fence is not safe for concurrent use, because its transaction is not.
+//
+// [docs/postgres.md#idle-transactions]: https://github.com/fencelock/fencelock/blob/main/docs/postgres.md#idle-transactions
 type Fence struct{ f pgstore.Fence }
 
 // NewFence returns a fence for the rest of tx. Admit fails after a savepoint, because a rollback to it would undo Admit but
@@ -51,7 +53,7 @@ func (f *Fence) Strict() *Fence {
 	return &s
 }
 
-// Admit claims name for t; see fencelock.Fence. After any error, roll the transaction back.
+// Admit admits t for name; see fencelock.Fence. After any error, roll the transaction back.
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
 	return f.f.Admit(ctx, name, t)
 }
@@ -70,8 +72,10 @@ var ErrNoRow = sqlkit.ErrNoRow
 // bigint NOT NULL DEFAULT 0.
 //
 // The UPDATE above is safe only if it depends on no earlier read. Otherwise, commit the token before
-// you read, and require an equal token in the write; see docs/sql.md#a-token-in-the-row. If a
+// you read, and require an equal token in the write; see [docs/sql.md#a-token-in-the-row]. If a
 // failover has lost that admission, the error is neither a StaleError nor ErrNoRow.
+//
+// [docs/sql.md#a-token-in-the-row]: https://github.com/fencelock/fencelock/blob/main/docs/sql.md#a-token-in-the-row
 func StaleOrMissing(ctx context.Context, tx pgx.Tx, name string, t fencelock.Token, query string, args ...any) error {
 	if isNil(tx) {
 		return fmt.Errorf("fencelock: pg.StaleOrMissing: %w", errNilTx)

@@ -36,7 +36,7 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 //
 // fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
 // error. Nested transactions are fine. RESET ALL removes the idle timeout. Pgpool-II needs a
-// setting to keep all reads of fn on the primary; see docs/postgres.md.
+// setting to keep all reads of fn on the primary; see [docs/postgres.md].
 //
 // tx differs from a transaction of pgx in two ways. Large objects cost two more round trips, and
 // those of a nested transaction stay usable until the outer one ends. And SendBatch does not refuse
@@ -58,6 +58,8 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // tenant two connections of its own instead, pass the tenant's [Schema].
 //
 // The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
+//
+// [docs/postgres.md]: https://github.com/fencelock/fencelock/blob/main/docs/postgres.md
 func WithFence(
 	ctx context.Context, pool *pgxpool.Pool, name string, token fencelock.Token, fn func(tx pgx.Tx) error, opts ...fencelock.Option,
 ) error {

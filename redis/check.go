@@ -30,7 +30,9 @@ var _ fencelock.Checker = (*Locker)(nil)
 //
 // It reads INFO, PUBSUB NUMSUB and CLUSTER INFO, and CONFIG GET for what INFO does not tell. If the
 // server refuses these, the findings have the level unknown. Check cannot see whether anything would
-// promote a replica, so it warns of every one. To mend persistence, see docs/redis.md#persistence.
+// promote a replica, so it warns of every one. To mend persistence, see [docs/redis.md#persistence].
+//
+// [docs/redis.md#persistence]: https://github.com/fencelock/fencelock/blob/main/docs/redis.md#persistence
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	return l.engine.Check(ctx, lease.Checkup{
 		Survey:      l.driver.survey,

@@ -21,7 +21,7 @@ type Migration struct {
 }
 
 // Migrate carries the fences and token counters of format 1 over to the present keys; see
-// docs/upgrading.md. Without it, a fence admits tokens that it refused in format 1. Data of later
+// [docs/upgrading.md]. Without it, a fence admits tokens that it refused in format 1. Data of later
 // formats needs no migration. It accepts only the option [fencelock.Prefix]: call it once for each
 // prefix that you use.
 //
@@ -31,6 +31,8 @@ type Migration struct {
 //
 // It scans all keys of the server, or of each master of a cluster. It fails if it may have missed
 // some, because of a failover or because hash slots were moving.
+//
+// [docs/upgrading.md]: https://github.com/fencelock/fencelock/blob/main/docs/upgrading.md
 func Migrate(ctx context.Context, client Client, opts ...fencelock.Option) (Migration, error) {
 	_, set, err := setUp("Migrate", option.ForNames, client, opts)
 	if err != nil {

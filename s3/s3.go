@@ -11,11 +11,13 @@
 // adds the findings "conditions" and "rights". All processes must use one bucket, never a replica.
 //
 // The package is tested against gofakes3, and by make test-long also against SeaweedFS 4.18. It has
-// not run against Amazon S3 itself. See docs/s3.md for the servers that are safe, the IAM actions
+// not run against Amazon S3 itself. See [docs/s3.md] for the servers that are safe, the IAM actions
 // and the costs.
 //
 // The objects are DIR/locks/NAME, DIR/fences/NAME/head and DIR/fences/NAME/uploads/…, with names from
 // [cas.SafeName], and at most 256 in DIR/checks/.
+//
+// [docs/s3.md]: https://github.com/fencelock/fencelock/blob/main/docs/s3.md
 package s3
 
 import (

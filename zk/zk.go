@@ -69,9 +69,11 @@
 //   - The permissions to read, create and delete nodes, see [ACL]. Shared locks also need the permission to write.
 //   - Containers for itself. It overwrites their data.
 //   - Less than 2 MiB of paths in one Locker, which makes about 20,000 locks with names of 36 bytes.
-//     The observer is warned at half of that. The page docs/consensus.md has the formula.
+//     The observer is warned at half of that. The page [docs/consensus.md] has the formula.
 //
 // The nodes have the same names as those of go-zookeeper's own Lock, so the two respect each other.
+//
+// [docs/consensus.md]: https://github.com/fencelock/fencelock/blob/main/docs/consensus.md
 package zk
 
 import (

@@ -1,3 +1,3 @@
-// Package mistakes contains the code of the page docs/mistakes.md. For each common mistake, there is a function that
-// makes it and one that does not. The tests show the difference.
+// Package mistakes contains the code that docs/mistakes.md links to. For each common mistake, there
+// is a function that makes it and one that does not. The tests show the difference.
 package mistakes

@@ -36,13 +36,6 @@ func openShop(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 	return server, work
 }
 
-func newMem(t *testing.T, s *mem.Server, opts ...fencelock.Option) *mem.Locker {
-	l, err := mem.New(s, opts...)
-	require.NoError(t, err)
-	t.Cleanup(func() { l.Close(context.Background()) })
-	return l
-}
-
 type seller func(context.Context, fencelock.Locker, *pgxpool.Pool) error
 
 // sellTwice lets two processes sell the only mug. The second waits for the lock while the first has it. It returns how

@@ -13,6 +13,19 @@ import (
 
 // These are the unit tests of docs/testing.md.
 
+func TestTheFenceRefusesAHolderThatHasNotNoticedItsLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, server, r := t.Context(), mem.NewServer(), &report{fence: mem.NewFence()}
+		first, second := newMem(t, server), newMem(t, server)
+		err := r.write(ctx, first, "old", func() {
+			server.Expire("report") // first notices this only at its next renewal
+			require.NoError(t, r.write(ctx, second, "new", func() {}))
+		})
+		require.ErrorIs(t, err, fencelock.ErrStale)
+		require.Equal(t, "new", r.text)
+	})
+}
+
 // report is a piece of data behind a fence.
 type report struct {
 	fence *mem.Fence
@@ -25,6 +38,13 @@ func (r *report) write(ctx context.Context, locker fencelock.Locker, text string
 		meanwhile()
 		return r.fence.Write(ctx, "report", token, func() error { r.text = text; return nil })
 	})
+}
+
+func newMem(t *testing.T, s *mem.Server, opts ...fencelock.Option) *mem.Locker {
+	l, err := mem.New(s, opts...)
+	require.NoError(t, err)
+	t.Cleanup(func() { l.Close(context.Background()) })
+	return l
 }
 
 func TestAPausedHolderStops(t *testing.T) {
@@ -40,18 +60,5 @@ func TestAPausedHolderStops(t *testing.T) {
 		require.Equal(t, "new", r.text)
 		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, fencelock.ErrStale)
-	})
-}
-
-func TestTheFenceRefusesAHolderThatHasNotNoticedItsLoss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, server, r := t.Context(), mem.NewServer(), &report{fence: mem.NewFence()}
-		first, second := newMem(t, server), newMem(t, server)
-		err := r.write(ctx, first, "old", func() {
-			server.Expire("report") // first notices this only at its next renewal
-			require.NoError(t, r.write(ctx, second, "new", func() {}))
-		})
-		require.ErrorIs(t, err, fencelock.ErrStale)
-		require.Equal(t, "new", r.text)
 	})
 }

@@ -46,7 +46,7 @@ func (f *Fence) Strict() *Fence {
 	return &strict
 }
 
-// Admit claims name for t; see fencelock.Fence. After any error, roll the transaction back.
+// Admit admits t for name; see fencelock.Fence. After any error, roll the transaction back.
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
 	return f.f.Admit(ctx, name, t)
 }
@@ -64,8 +64,10 @@ var ErrNoRow = sqlkit.ErrNoRow
 // NULL DEFAULT 0.
 //
 // The UPDATE above is safe only if it depends on no earlier read. Otherwise, commit the token before
-// you read, and require an equal token in the write; see docs/sql.md#a-token-in-the-row. If a
+// you read, and require an equal token in the write; see [docs/sql.md#a-token-in-the-row]. If a
 // failover has lost that admission, the error is neither a StaleError nor ErrNoRow.
+//
+// [docs/sql.md#a-token-in-the-row]: https://github.com/fencelock/fencelock/blob/main/docs/sql.md#a-token-in-the-row
 func StaleOrMissing(ctx context.Context, tx *sql.Tx, name string, t fencelock.Token, query string, args ...any) error {
 	if tx == nil {
 		return errNilTx("pgsql.StaleOrMissing")

@@ -34,7 +34,7 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 //
 // fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
 // error. Savepoints are fine. Pgpool-II needs a setting to keep all reads of fn on the primary; see
-// docs/postgres.md.
+// [docs/postgres.md].
 //
 // The next holder has to wait for this transaction. So that a frozen process does not block it for
 // good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].
@@ -50,6 +50,8 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // instead, pass the tenant's [Schema].
 //
 // The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
+//
+// [docs/postgres.md]: https://github.com/fencelock/fencelock/blob/main/docs/postgres.md
 func WithFence(
 	ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(tx *sql.Tx) error, opts ...fencelock.Option,
 ) error {
