@@ -51,7 +51,7 @@ func connect(t *testing.T, addr string, monitor *event.CommandMonitor) *mongo.Cl
 
 // startReplicaSet starts a set with one member. A standalone server has no transactions.
 func startReplicaSet(t *testing.T) (addr string) {
-	addr = testserver.StartMongoDB(t, "--replSet=test")
+	addr = testserver.StartMongoDB(t, "--replSet=test").Addr()
 	admin := connect(t, addr, nil).Database("admin")
 	config := bson.M{"_id": "test", "members": bson.A{bson.M{"_id": 0, "host": addr}}}
 	require.NoError(t, admin.RunCommand(t.Context(), bson.M{"replSetInitiate": config}).Err())
