@@ -47,8 +47,9 @@ test-nested: short-servers
 test-all: short-servers
 	$(call test,3,$(SERVERS) $(LIGHT),-short)
 
+# long-mongo has the race detector for MongoDB.
 test-race: short-servers
-	$(call test,2,$(LIGHT),-short -race)
+	$(call test,2,-except '$(long-mongo.folders)' $(LIGHT),-short -race)
 
 # The tests that depend most on the version of go-redis, with two more versions.
 test-go-redis: short-servers
@@ -56,7 +57,7 @@ test-go-redis: short-servers
 
 # Everything else, in parts that take at most 20 minutes on two cores. All of them run even if one
 # fails. The nightly workflow has a job for each. Needs micromamba.
-LONG := long-sql long-redis long-consensus long-cas long-kube long-rest long-torture \
+LONG := long-sql long-redis long-consensus long-cas long-kube long-mongo long-rest long-torture \
 	torture-mustfail fuzz other-redis other-pg other-mysql \
 	clients-redis-1 clients-redis-2 clients-rest test-newest test-release
 .PHONY: $(LONG) print-long
@@ -76,7 +77,8 @@ long-redis.folders := redis redlock internal/redisnode internal/model
 long-consensus.folders := etcd zk internal/zksession internal/compat
 long-cas.folders := cas s3
 long-kube.folders := kube clientgolock bench/clientgo
-BY_FOLDER := long-sql long-redis long-consensus long-cas long-kube
+long-mongo.folders := mongo examples/mongodb
+BY_FOLDER := long-sql long-redis long-consensus long-cas long-kube long-mongo
 
 # One package at a time, because each of these keeps two cores busy with its servers.
 $(BY_FOLDER): servers conda-servers
@@ -100,7 +102,8 @@ clients-redis-1 clients-redis-2: short-servers
 	@scripts/test-clients go-redis $(@:clients-redis-%=%)/2
 
 clients-rest: short-servers
-	$(call each,scripts/test-clients $$m,pgx mysql etcd zk)
+	@scripts/conda mongod
+	$(call each,scripts/test-clients $$m,pgx mysql etcd zk mongo)
 
 # The oldest and the newest servers, MySQL and Valkey. Needs micromamba.
 .PHONY: test-other-servers
@@ -111,6 +114,7 @@ other-redis other-pg other-mysql: servers
 
 # Installs each published module of the last commit, as a user would, and upgrades only the root.
 test-release:
+	@scripts/conda mongod
 	@scripts/test-release
 
 # Looks for rare faults: runs the tests twenty times, without -short and with more repetitions.
@@ -193,4 +197,4 @@ short-servers:
 
 # The servers that Debian does not have. Needs micromamba.
 conda-servers:
-	@scripts/conda kube-apiserver weed weed-4.09 minio mongod redis-server-6 etcd-3.4.16
+	@scripts/conda kube-apiserver weed weed-4.09 minio mongod mongod-5.0 redis-server-6 etcd-3.4.16

@@ -4,6 +4,7 @@ go 1.26.0
 
 replace (
 	github.com/fencelock/fencelock => ..
+	github.com/fencelock/fencelock/mongo => ../mongo
 	github.com/fencelock/fencelock/otel => ../otel
 	github.com/fencelock/fencelock/s3 => ../s3
 )
@@ -12,7 +13,8 @@ require (
 	github.com/alicebob/miniredis/v2 v2.40.0
 	github.com/aws/aws-sdk-go-v2 v1.51.1
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.2
-	github.com/fencelock/fencelock v0.0.0-20261227093543-6047859b25f7
+	github.com/fencelock/fencelock v0.0.0-20261228131134-83a7d7943275
+	github.com/fencelock/fencelock/mongo v0.0.0-00010101000000-000000000000
 	github.com/fencelock/fencelock/otel v0.0.0-00010101000000-000000000000
 	github.com/fencelock/fencelock/s3 v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.10.2

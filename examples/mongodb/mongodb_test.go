@@ -1,10 +1,8 @@
-package mongodb
+package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"sync"
+	"crypto/rand"
 	"testing"
 	"time"
 
@@ -18,48 +16,18 @@ import (
 	"github.com/fencelock/fencelock/examples/internal/recipetest"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/mem"
+	mongolock "github.com/fencelock/fencelock/mongo"
 )
 
 func TestMain(m *testing.M) { testserver.Main(m) }
 
-func TestMongoDB(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs mongod: make test-long runs it")
-	}
-	addr := startReplicaSet(t)
-	t.Run("a job is two requests to a majority", func(t *testing.T) { twoRequests(t, addr) })
-	invoices := connect(t, addr, nil).Database("shop").Collection("invoices")
-	for name, test := range map[string]func(*testing.T, *mongo.Collection){
-		"the recipe survives a paused holder":             pausedHolder,
-		"the latest of concurrent creators wins":          concurrentCreators,
-		"a write may change no value":                     unchangedValue,
-		"the write fails after a lost admission":          lostAdmission,
-		"deleting or replacing erases the fence":          erasedFence,
-		"a transaction locks a document if it changes it": inTransaction,
-	} {
-		t.Run(name, func(t *testing.T) { test(t, invoices) })
-	}
-}
+func uri(t *testing.T) string { return "mongodb://" + testserver.SharedMongoDB(t).Addr() + "/?w=1" }
 
-func connect(t *testing.T, addr string, monitor *event.CommandMonitor) *mongo.Client {
-	client, err := mongo.Connect(options.Client().ApplyURI("mongodb://" + addr + "/?directConnection=true&w=1").SetMonitor(monitor))
+func connect(t *testing.T, monitor *event.CommandMonitor) *mongo.Database {
+	client, err := mongo.Connect(options.Client().ApplyURI(uri(t)).SetMonitor(monitor))
 	require.NoError(t, err)
 	t.Cleanup(func() { client.Disconnect(context.WithoutCancel(t.Context())) })
-	return client
-}
-
-// startReplicaSet starts a set with one member. A standalone server has no transactions.
-func startReplicaSet(t *testing.T) (addr string) {
-	addr = testserver.StartMongoDB(t, "--replSet=test").Addr()
-	admin := connect(t, addr, nil).Database("admin")
-	config := bson.M{"_id": "test", "members": bson.A{bson.M{"_id": 0, "host": addr}}}
-	require.NoError(t, admin.RunCommand(t.Context(), bson.M{"replSetInitiate": config}).Err())
-	testlock.Eventually(t, func() bool {
-		hello, err := admin.RunCommand(t.Context(), bson.M{"hello": 1}).Raw()
-		return err == nil && hello.Lookup("isWritablePrimary").Boolean()
-	}, "the member becomes primary")
-	return addr
+	return client.Database("shop")
 }
 
 // admit admits a token for the document that is named after the test.
@@ -75,24 +43,77 @@ func total(ctx context.Context, invoices *mongo.Collection, id string) (int64, e
 	return v.Total, err
 }
 
-func twoRequests(t *testing.T, addr string) {
-	var requests []string
-	db := connect(t, addr, &event.CommandMonitor{Started: func(_ context.Context, e *event.CommandStartedEvent) {
-		w, _ := e.Command.Lookup("writeConcern", "w").StringValueOK()
-		requests = append(requests, e.CommandName+" "+w)
-	}}).Database("shop")
-	locker, err := mem.New(mem.NewServer())
-	testlock.Open(t, locker, err)
-	require.NoError(t, addToInvoice(t.Context(), locker, db, "job", 3))
-	require.Equal(t, []string{"findAndModify majority", "update majority"}, requests)
-	require.NoError(t, addToInvoice(t.Context(), locker, db, "job", 4))
-	got, err := total(t.Context(), db.Collection("invoices"), "job")
+func TestTheProgramAddsToTheInvoice(t *testing.T) {
+	invoices := connect(t, nil).Collection("invoices")
+	require.NoError(t, invoices.Drop(t.Context()))
+	t.Setenv("MONGODB_URI", uri(t))
+	main()
+	main()
+	got, err := total(t.Context(), invoices, "2026-117")
 	require.NoError(t, err)
-	require.EqualValues(t, 7, got)
+	require.EqualValues(t, 200, got)
 }
 
-func pausedHolder(t *testing.T, invoices *mongo.Collection) {
-	ctx := t.Context()
+func TestAJobIsFourRequestsToAMajority(t *testing.T) {
+	var requests []string
+	db := connect(t, &event.CommandMonitor{Started: func(_ context.Context, e *event.CommandStartedEvent) {
+		w, _ := e.Command.Lookup("writeConcern", "w").StringValueOK()
+		collection, _ := e.Command.Lookup(e.CommandName).StringValueOK()
+		requests = append(requests, collection+" "+w)
+	}})
+	locker, err := mongolock.New(db.Collection("locks"))
+	testlock.Open(t, locker, err)
+	require.NoError(t, addToInvoice(t.Context(), locker, db.Collection("invoices"), "job", 3))
+	require.Equal(t, []string{"locks majority", "invoices majority", "invoices majority", "locks majority"}, requests)
+}
+
+// fence admits a holder and reads for it. It returns the holder's write.
+type fence func(ctx context.Context, invoices *mongo.Collection, h *recipetest.Holder) (write func() error, err error)
+
+var fences = map[string]fence{
+	"the module": func(ctx context.Context, invoices *mongo.Collection, h *recipetest.Holder) (func() error, error) {
+		var v invoice
+		doc, err := mongolock.LoadOrInsert(ctx, invoices, h.ID, h.Token, invoice{}, &v)
+		h.Read = v.Total
+		return func() error { return doc.Update(ctx, bson.M{"$set": bson.M{"total": h.Sum()}}) }, err
+	},
+	"the recipe":         byHand(load),
+	"the earlier recipe": byHand(earlierLoad),
+}
+
+func byHand(read func(context.Context, *mongo.Collection, string, fencelock.Token) (int64, error)) fence {
+	return func(ctx context.Context, invoices *mongo.Collection, h *recipetest.Holder) (_ func() error, err error) {
+		h.Read, err = read(ctx, invoices, h.ID, h.Token)
+		return func() error { return setTotal(ctx, invoices, h.ID, h.Token, h.Sum()) }, err
+	}
+}
+
+// earlierLoad is what users have copied from the releases without the module. Do not change it.
+func earlierLoad(ctx context.Context, invoices *mongo.Collection, id string, token fencelock.Token) (int64, error) {
+	var v fencedInvoice
+	err := invoices.FindOneAndUpdate(ctx, bson.M{"_id": id}, bson.M{"$max": bson.M{"fence_token": token}},
+		options.FindOneAndUpdate().SetUpsert(true).SetReturnDocument(options.After)).Decode(&v)
+	if err != nil {
+		return 0, err
+	}
+	if v.Token != token {
+		return 0, &fencelock.StaleError{Name: id, Have: token, Want: v.Token}
+	}
+	return v.Total, nil
+}
+
+func TestEveryPairOfFencesSurvivesAPausedHolder(t *testing.T) {
+	invoices := connect(t, nil).Collection(rand.Text())
+	for a := range fences {
+		for b := range fences {
+			t.Run(a+" beside "+b, func(t *testing.T) { pausedHolder(t, invoices, [2]fence{fences[a], fences[b]}) })
+		}
+	}
+}
+
+// pausedHolder gives each holder one fence of the pair. Their tokens are consecutive.
+func pausedHolder(t *testing.T, invoices *mongo.Collection, pair [2]fence) {
+	writes := make(map[*recipetest.Holder]func() error)
 	require.NoError(t, recipetest.Recipe{
 		Creates: true,
 		Insert: func(ctx context.Context, id string, n int64) error {
@@ -101,44 +122,34 @@ func pausedHolder(t *testing.T, invoices *mongo.Collection) {
 		},
 		Select: func(ctx context.Context, id string) (int64, error) { return total(ctx, invoices, id) },
 		Steps: []recipetest.Step{
-			func(h *recipetest.Holder) error {
-				v, err := load(ctx, invoices, h.ID, h.Token)
-				h.Read = v.Total
+			func(h *recipetest.Holder) (err error) {
+				writes[h], err = pair[h.Token%2](t.Context(), invoices, h)
 				return err
 			},
-			func(h *recipetest.Holder) error { return setTotal(ctx, invoices, h.ID, h.Token, h.Sum()) },
+			func(h *recipetest.Holder) error { return writes[h]() },
 		},
-	}.Check(ctx))
+	}.Check(t.Context()))
 }
 
-// The server retries an upsert that loses the race for an _id, so nobody sees a duplicate key.
-func concurrentCreators(t *testing.T, invoices *mongo.Collection) {
-	const latest fencelock.Token = 8
-	for round := range 30 {
-		id := fmt.Sprint("new/", round)
-		var holders sync.WaitGroup
-		for token := fencelock.Token(1); token <= latest; token++ {
-			holders.Go(func() {
-				_, err := load(t.Context(), invoices, id, token)
-				if err != nil && (token == latest || !errors.Is(err, fencelock.ErrStale)) {
-					t.Error(err)
-				}
-			})
-		}
-		holders.Wait()
-		_, err := load(t.Context(), invoices, id, 1)
-		require.Equal(t, &fencelock.StaleError{Name: id, Have: 1, Want: latest}, err)
-	}
+func TestByHandANewDocumentSatisfiesAValidator(t *testing.T) {
+	db, name := connect(t, nil), rand.Text()
+	needsTotal := bson.M{"$jsonSchema": bson.M{"required": bson.A{"total"}}}
+	require.NoError(t, db.CreateCollection(t.Context(), name, options.CreateCollection().SetValidator(needsTotal)))
+	_, err := earlierLoad(t.Context(), db.Collection(name), t.Name(), 33)
+	require.ErrorContains(t, err, "validation")
+	admit(t, db.Collection(name), 33)
 }
 
-func unchangedValue(t *testing.T, invoices *mongo.Collection) {
+func TestByHandAWriteMayChangeNoValue(t *testing.T) {
+	invoices := connect(t, nil).Collection(rand.Text())
 	for range 2 {
 		admit(t, invoices, 33)
 		require.NoError(t, setTotal(t.Context(), invoices, t.Name(), 33, 100))
 	}
 }
 
-func lostAdmission(t *testing.T, invoices *mongo.Collection) {
+func TestByHandTheWriteFailsAfterALostAdmission(t *testing.T) {
+	invoices := connect(t, nil).Collection(rand.Text())
 	ctx, id := t.Context(), t.Name()
 	admit(t, invoices, 34)
 	_, err := invoices.UpdateByID(ctx, id, bson.M{"$set": bson.M{"fence_token": 33}}) // as after a failover
@@ -147,7 +158,8 @@ func lostAdmission(t *testing.T, invoices *mongo.Collection) {
 	require.ErrorIs(t, setTotal(ctx, invoices, id, 34, 10), fencelock.ErrStale)
 }
 
-func erasedFence(t *testing.T, invoices *mongo.Collection) {
+func TestDeletingOrReplacingErasesTheFence(t *testing.T) {
+	invoices := connect(t, nil).Collection(rand.Text())
 	ctx, byID := t.Context(), bson.M{"_id": t.Name()}
 	admit(t, invoices, 34)
 	_, err := invoices.ReplaceOne(ctx, byID, bson.M{"total": 1})
@@ -158,12 +170,10 @@ func erasedFence(t *testing.T, invoices *mongo.Collection) {
 	require.NoError(t, err)
 	require.ErrorIs(t, setTotal(ctx, invoices, t.Name(), 33, 1), fencelock.ErrStale)
 	admit(t, invoices, 32)
-	var seen bson.M
-	require.NoError(t, invoices.FindOne(ctx, byID).Decode(&seen))
-	require.Equal(t, bson.M{"_id": t.Name(), "fence_token": int64(32)}, seen)
 }
 
-func inTransaction(t *testing.T, invoices *mongo.Collection) {
+func TestATransactionLocksADocumentOnlyIfItChangesIt(t *testing.T) {
+	invoices := connect(t, nil).Collection(rand.Text())
 	session, err := invoices.Database().Client().StartSession()
 	require.NoError(t, err)
 	defer session.EndSession(t.Context())

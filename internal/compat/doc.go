@@ -8,6 +8,8 @@
 //
 // All talk to package peer, a small program that compiles against every release.
 //
+// Format 5 only adds the documents of module mongo, whose TestFormat5Opens loads a sample of them.
+//
 // Add each release to harness.Releases. If it has a new format, also write its fixtures. That needs
 // pg_dump and mariadb-dump:
 //

@@ -71,6 +71,8 @@ type Driver interface {
 	// Renew extends several leases. For each of them, it either sets gs[i].Since and gs[i].TTL, or errs[i]. A *LostError
 	// is final; the engine adds the name and the token. After any other error, the engine tries again until the deadline.
 	//
+	// All grants of one call have the same TTL.
+	//
 	// If gs[i].HolderMissing is set, Renew also stores Request.Holder.
 	//
 	// Renew never creates a lease that the server does not have any more. One lease that is stuck must not delay the
