@@ -49,7 +49,7 @@ func exit(err error) {
 func bench(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", "", "comma-separated `workloads`: "+strings.Join(names(), ", ")+"; by default all but hold, hold100k, used100k and used1m, which take minutes")
-	who := flags.String("who", "", "comma-separated beginnings of the `kinds` of servers (redis, redlock, pg, mysql, etcd, zk) or of the names of contenders; all by default")
+	who := flags.String("who", "", "comma-separated beginnings of the `kinds` of servers (redis, redlock, pg, mysql, mongo, etcd, zk) or of the names of contenders; all by default")
 	onlyGoals := flags.Bool("goals", false, "run only the contenders that a ratio compares")
 	rounds := flags.Int("rounds", 5, "how often each is run; medians are printed")
 	lasts := flags.Duration("d", 2*time.Second, "how long a run lasts")
