@@ -68,7 +68,7 @@ func ourMongo(addrs []string) (locker, error) {
 // It uses the client's clock, and has no token, no renewal and no second index.
 type mongoLeases struct{ collection }
 
-// mongoPoll is the pause of its waiters.
+// mongoPoll is the pause of its waiters. With 1 ms, as in SQL, their polls slow the holder down.
 const mongoPoll = 10 * time.Millisecond
 
 func openMongoLeases(addrs []string) (locker, error) {
