@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"math"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -22,6 +23,15 @@ type setting struct {
 	name    string
 	value   int64
 	mariaDB bool // MySQL does not have the variable
+	atMost  bool // a lower value stays
+}
+
+// valueSQL returns the new value of the variable.
+func (s setting) valueSQL() string {
+	if s.atMost {
+		return fmt.Sprintf("CAST(LEAST(@@session.%s, %d) AS UNSIGNED)", s.name, s.value)
+	}
+	return strconv.FormatInt(s.value, 10)
 }
 
 // maxTimeout is the greatest wait_timeout of MySQL and MariaDB. They cut a greater value down to it.
@@ -67,7 +77,7 @@ func borrow(ctx context.Context, db *sql.DB, settings []setting) (borrowed, erro
 	}
 	if len(settings) > 0 {
 		_, err = exec(ctx, c, setSQL(settings, func(s setting) string {
-			return fmt.Sprintf("@fencelock_%[1]s = @@session.%[1]s, @@session.%[1]s = %d", s.name, s.value)
+			return fmt.Sprintf("@fencelock_%[1]s = @@session.%[1]s, @@session.%[1]s = %s", s.name, s.valueSQL())
 		}))
 	}
 	if err != nil {

@@ -3,6 +3,7 @@ package mysql_test
 import (
 	"context"
 	"database/sql"
+	"strings"
 	"testing"
 	"time"
 
@@ -50,8 +51,31 @@ func TestWithTxLockOutlastsTheLockWaitTimeout(t *testing.T) {
 		}
 		return err
 	})
-	require.NoError(t, mysql.WithTxLock(long(t), db, "x", nothing))
+	require.NoError(t, mysql.WithTxLock(long(t), db, "x", func(tx *sql.Tx) error {
+		var seconds int
+		require.NoError(t, tx.QueryRowContext(long(t), "SELECT @@innodb_lock_wait_timeout").Scan(&seconds))
+		require.Equal(t, 1, seconds, "a later deadline does not raise it")
+		return nil
+	}))
 	require.ErrorIs(t, holder.Commit(), sql.ErrTxDone)
+}
+
+func TestWithTxLockGivesUpAStatementThatIsNeverAnswered(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	s := database(t)
+	proxy := testserver.NewProxy(t, s.Addr())
+	db, spy := spyOn(t, s.Via(proxy.Addr()))
+	spy.set(func(_ *spyConn, text string, send func() error) error {
+		if strings.Contains(text, "fencelock_rows") {
+			proxy.Drop(testserver.Both)
+		}
+		return send()
+	})
+	require.ErrorIs(t, mysql.WithTxLock(briefly(t), db, "x", nothing), context.DeadlineExceeded)
+	eventually(t, func() bool { return db.Stats().InUse == 0 }, "the connection is closed")
 }
 
 func TestWithTxLockLeavesAFormerPrimary(t *testing.T) {

@@ -29,14 +29,20 @@ import (
 //
 // # Waiting
 //
-// It waits until ctx ends, or as long as fencelock.Wait says. Wait does not limit fn. The error
-// matches fencelock.ErrHeld only if the server has shown a holder, or a call on this pool has the
-// lock. A silent server, a busy pool or a locked table gives another error or a timeout. Wait(0)
-// waits for no holder, but for up to 5 seconds for a connection and an answer.
+// It waits until ctx ends, or as long as fencelock.Wait says. That time includes the round trips
+// before fn, but not fn. The error matches fencelock.ErrHeld only if the server has shown a holder,
+// or a call on this pool has the lock. Pass Wait if you test for ErrHeld, because only then does
+// the call ask. A silent server, a busy pool or a lock on the table fencelock_locks is no holder,
+// and gives a timeout or another error.
 //
-// Two calls for a name take a connection, and the others wait in the process, in no promised order.
-// With Wait, the first tries take up to two more. Do not nest calls for the same name. Inside
-// fencelock.WithLock for that name, it fails at once if the name is taken, and not with ErrHeld.
+// Wait(0) waits for no holder, but for up to 5 seconds for a connection and an answer.
+//
+// Two calls for a name take a connection, and the others wait in the process. With Wait, the first
+// tries take up to two more. No order is promised: a waiter loses its place in the server's queue
+// after 50 seconds, so it can starve if that queue is always longer.
+//
+// Do not nest calls for the same name. Inside fencelock.WithLock for that name, on any Locker and
+// with any Prefix, it fails at once if the name is taken, and not with ErrHeld.
 //
 // # Other locks
 //

@@ -18,10 +18,10 @@ type Limiter[K comparable] struct {
 	// Limit is how many calls of one key may run at a time. It must be positive.
 	Limit int
 
-	// Patience, if positive, lets one more call through each time that the waiters of a key have
-	// seen no call end for this long. Otherwise a call that is nested in another one with the
+	// Patience, unless nil, lets one more call through each time that the waiters of a key have
+	// seen no call end for so long. Otherwise a call that is nested in another one with the
 	// same key could wait forever.
-	Patience time.Duration
+	Patience func(K) time.Duration
 
 	mu   sync.Mutex
 	keys map[K]*calls
@@ -29,9 +29,10 @@ type Limiter[K comparable] struct {
 
 // calls are those of one key. Some wait only while at least Limit are running.
 type calls struct {
-	running int
-	waiting list.List   // of chan struct{}, which is closed when the waiter may run
-	stalled *time.Timer // counts the Patience while somebody waits
+	patience time.Duration // 0 if there is no Patience
+	running  int
+	waiting  list.List   // of chan struct{}, which is closed when the waiter may run
+	stalled  *time.Timer // counts the Patience while somebody waits
 }
 
 // Enter waits until a call with this key may run. The caller must call leave once, when that call
@@ -109,6 +110,9 @@ func (l *Limiter[K]) callsOf(key K) *calls {
 		l.keys = make(map[K]*calls)
 	}
 	c := new(calls)
+	if l.Patience != nil {
+		c.patience = l.Patience(key)
+	}
 	l.keys[key] = c
 	return c
 }
@@ -119,11 +123,11 @@ func (l *Limiter[K]) restartPatience(c *calls) {
 		c.stalled.Stop()
 		c.stalled = nil
 	}
-	if l.Patience <= 0 || c.waiting.Len() == 0 {
+	if c.patience <= 0 || c.waiting.Len() == 0 {
 		return
 	}
 	var timer *time.Timer
-	timer = time.AfterFunc(l.Patience, func() {
+	timer = time.AfterFunc(c.patience, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if c.stalled == timer { // otherwise it was stopped too late

@@ -3,6 +3,7 @@ package sqlkit
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/keylimit"
@@ -11,8 +12,8 @@ import (
 // turns limits the calls of WithFence that take a connection. The row of a fence runs them one at
 // a time anyway, and if all of them waited there, no connection would be left to renew their lock.
 // One call runs, and a second one waits on the server, so that the row is never unused.
-// The same holds for WithTxLock, whose keys name another table.
-var turns = keylimit.Limiter[turnKey]{Limit: turnsPerKey, Patience: DefaultIdleTimeout}
+// The same holds for WithTxLock.
+var turns = keylimit.Limiter[turnKey]{Limit: turnsPerKey, Patience: turnKey.patience}
 
 const turnsPerKey = 2
 
@@ -20,11 +21,28 @@ const turnsPerKey = 2
 type poolID any
 
 type turnKey struct {
-	pool  poolID
-	table string
-	row   Key
-	token fencelock.Token // WithFence: a later holder must not wait for the backlog of an earlier one
-	try   bool            // WithTxLock: a try must not stand behind those who wait
+	pool    poolID
+	table   string
+	row     Key
+	token   fencelock.Token // WithFence: a later holder must not wait for the backlog of an earlier one
+	purpose purpose
+}
+
+// purpose is what a call does in its turn. A try must not stand behind those who wait.
+type purpose int
+
+const (
+	toAdmit purpose = iota // WithFence
+	toWait                 // WithTxLock
+	toTry                  // WithTxLock, see [TxAttempt].Try
+)
+
+// patience is how long a turn may last without being stuck. It is normal to wait long for a lock.
+func (k turnKey) patience() time.Duration {
+	if k.purpose == toWait {
+		return round + DefaultIdleTimeout
+	}
+	return DefaultIdleTimeout
 }
 
 // admitted describes the running calls that have locked the row of their fence.
@@ -122,7 +140,10 @@ func NewTxTurns[Pool any](pool *Pool, maxConns int, table, key string) TxTurns {
 }
 
 func (t TxTurns) await(ctx context.Context, try bool) (*Turn, error) {
-	return awaitTurn(ctx, t.keyFor(try), t.maxConns)
+	if try {
+		return awaitTurn(ctx, t.keyFor(toTry), t.maxConns)
+	}
+	return awaitTurn(ctx, t.keyFor(toWait), t.maxConns)
 }
 
 // hasHolder reports whether one of the calls has the lock. That call may belong to another tenant,
@@ -130,10 +151,10 @@ func (t TxTurns) await(ctx context.Context, try bool) (*Turn, error) {
 func (t TxTurns) hasHolder() bool {
 	admitted.Lock()
 	defer admitted.Unlock()
-	return admitted.last[t.keyFor(false)] != nil || admitted.last[t.keyFor(true)] != nil
+	return admitted.last[t.keyFor(toWait)] != nil || admitted.last[t.keyFor(toTry)] != nil
 }
 
-func (t TxTurns) keyFor(try bool) turnKey {
-	t.key.try = try
+func (t TxTurns) keyFor(p purpose) turnKey {
+	t.key.purpose = p
 	return t.key
 }

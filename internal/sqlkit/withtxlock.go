@@ -24,9 +24,10 @@ import (
 // the server slow. So a call that has to know begins with attempts that do not wait.
 
 const (
-	// round is how long a waiter keeps its turn. If no call ended, the Patience of the turns would
-	// let more and more of them take a connection.
-	round = DefaultIdleTimeout / 2
+	// round is how long a waiter keeps its turn, and its place in the server's queue. If no call
+	// ended, the Patience of the turns would let more and more of them take a connection. It is
+	// MySQL's default for innodb_lock_wait_timeout, which most attempts leave in force there.
+	round = 50 * time.Second
 
 	// tryBlockLimit is how long a try may be blocked by something other than a holder.
 	tryBlockLimit = time.Second

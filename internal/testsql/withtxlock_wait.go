@@ -55,6 +55,30 @@ func (t txTest) waitersLeaveThePool() {
 	t.requireCount(calls)
 }
 
+// A waiter that started again every few seconds would starve beside those of TxLock.
+func (t txTest) slowHolder() {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	var all sync.WaitGroup
+	defer all.Wait()
+	t.whileHeld(func() {
+		for range 10 {
+			all.Go(func() { assert.NoError(t, t.pool.WithTxLock(t.Context(), t.name, increment)) })
+		}
+		t.awaitWaiters(2)
+		later := t.newPool()
+		all.Go(func() {
+			assert.NoError(t, later.Transact(t.Context(), afterTxLock(t.name, func(tx ClientTx) error {
+				before, err := tx.Int(readCounter)
+				assert.Equal(t, 2, before, "calls that got the lock first")
+				return err
+			})))
+		})
+		assert.Never(t, func() bool { return t.pool.InUse() > 2 }, 11*time.Second, 100*time.Millisecond)
+	})
+}
+
 func (t txTest) cancelledWaiters() {
 	t.whileHeld(func() {
 		for range 60 {
@@ -63,9 +87,9 @@ func (t txTest) cancelledWaiters() {
 			cancel()
 		}
 		require.EventuallyWithT(t, func(c *assert.CollectT) { assert.LessOrEqual(c, t.waiters(), 2) }, 10*time.Second, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return t.pool.InUse() == 0 }, 10*time.Second, 10*time.Millisecond, "all connections are back")
 	})
 	require.NoError(t, t.call(increment))
-	testlock.Eventually(t, func() bool { return t.pool.InUse() == 0 }, "all connections are back")
 	t.requireCount(1)
 }
 
