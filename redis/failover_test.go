@@ -108,6 +108,20 @@ func TestAnAddressOfAReplicaFailsAfterOnePassThroughThePool(t *testing.T) {
 	}
 }
 
+func TestACallThatEndsDuringThePassStillNamesReadOnly(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	client := dial(t, s.Addr(), patient, poolOf(200))
+	fillPool(t, client, 200)
+	demote(t, s)
+	ctx, cancel := context.WithCancel(long(t))
+	fence, result := newFence(t, client), make(chan error, 1)
+	go func() { result <- fence.Admit(ctx, "n", 1) }()
+	eventually(t, func() bool { return s.Calls("EVALSHA", "EVAL") > 10 }, "the call is repeated")
+	cancel()
+	require.ErrorContains(t, <-result, "READONLY")
+}
+
 func TestAFormerPrimaryThatLacksALockDoesNotEndIt(t *testing.T) {
 	t.Parallel()
 	primary, former := testserver.StartRedis(t), testserver.StartRedis(t)

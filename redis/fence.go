@@ -286,7 +286,7 @@ func (f *Fence) check(name string, t fencelock.Token, keys []string) (key string
 			err = fmt.Errorf("the key %q belongs to the lock; store the data under another key", k)
 		case k == name:
 			err = fmt.Errorf("the key %q equals the name, so a Locker with an empty prefix would keep its lock there; "+
-				"if your Locker has a prefix, give the fence another name, or else store the data under another key", k)
+				"if your Locker has a prefix and the fence is new, give the fence another name, or else store the data under another key", k)
 		case isReserved(k):
 			err = fmt.Errorf("the key %q is reserved for fencelock; store the data under another key", k)
 		case f.node.Cluster() && redisnode.Slot(k) != redisnode.Slot(key), f.hashTags && redisnode.Hashed(k) != redisnode.Hashed(key):

@@ -32,12 +32,14 @@ func check(ctx context.Context, c *cli.Command, out *output) error {
 	defer b.close(context.Background(), closeWait) //nolint:errcheck // the locks of the trial expire
 	ctx, cancel := context.WithTimeout(ctx, b.timeout(c))
 	defer cancel()
+	var findings []fencelock.Finding
 	if b.spareHosts > 0 {
 		for _, timeout := range b.skipDead(ctx) {
-			out.warn(fmt.Errorf("the check leaves out a host that does not answer: %w", timeout))
+			findings = append(findings, deadHostFinding(timeout))
 		}
 	}
-	findings, incomplete := b.Check(ctx)
+	checked, incomplete := b.Check(ctx)
+	findings = append(findings, checked...)
 	if trialIs(findings, fencelock.LevelOK) {
 		out.withhold("") // the server has let us in
 	}

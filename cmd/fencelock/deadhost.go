@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fencelock/fencelock"
 )
 
 // deadHosts lets check wait only once for a PostgreSQL host that drops all packets. The check opens
@@ -43,4 +45,14 @@ func (d *deadHosts) dial(ctx context.Context, network, addr string) (net.Conn, e
 		return nil, err.(error)
 	}
 	return d.config.DialFunc(ctx, network, addr)
+}
+
+// deadHostFinding is a warning, because only the check skips the host. Jobs still wait for it.
+func deadHostFinding(timeout error) fencelock.Finding {
+	return fencelock.Finding{
+		ID:      "hosts",
+		Level:   fencelock.LevelWarning,
+		Message: "a host does not answer, so each new connection has to wait for it: " + timeout.Error(),
+		Fix:     "repair that host, or move it to the end of the URL's hosts",
+	}
 }

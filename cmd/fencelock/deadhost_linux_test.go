@@ -46,7 +46,7 @@ func TestADeadSentinelStopsNoJob(t *testing.T) {
 	primary := testserver.StartRedis(t)
 	on := fmt.Sprintf("redis+sentinel://%s,%s,%s/main",
 		deadHost(t), testserver.RedisSentinel(t, primary), testserver.RedisSentinel(t, primary))
-	jobs := make([]*command, 24) // each asks the sentinels in a random order
+	jobs := make([]*command, 24) // with the fixed shuffle of go-redis 9.7.3, the dead one must be first
 	for i := range jobs {
 		jobs[i] = fence(t, nil, "run", "--on", on, "--try", "--name", fmt.Sprint(i), "--", "true")
 	}
@@ -67,7 +67,8 @@ func TestADeadPostgresHostStopsNoCommand(t *testing.T) {
 			holder.line()
 
 			env := []string{"FENCELOCK_ON=" + strings.Replace(on, "@", "@"+deadHost(t)+",", 1)}
-			checking := fence(t, env, "check")
+			checking := fence(t, env, "check", "--strict")
+			lenient := fence(t, env, "check")
 			var commands []*command
 			for _, args := range []string{
 				"run --name a --try -- true", "run --name b --wait 0 -- true", "run --name c -- true",
@@ -79,8 +80,29 @@ func TestADeadPostgresHostStopsNoCommand(t *testing.T) {
 				code, _, stderr := fence(t, env, strings.Fields(args)...).wait()
 				assert.Equal(t, exitUnreachable, code, "the user's limit holds: %s\n%s", args, stderr)
 			}
-			assertAllSucceed(t, append(commands, checking))
-			require.Contains(t, checking.err.String(), "a host that does not answer")
+			assertAllSucceed(t, append(commands, lenient))
+			code, _, stderr := checking.wait()
+			require.Equal(t, exitUnsafe, code)
+			require.Contains(t, stderr, "failed because of hosts")
 		})
 	}
+}
+
+func TestTheReleaseGetsPastADeadPostgresHost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a dial to time out")
+	}
+	t.Parallel()
+	db := testserver.SharedPostgres(t).NewDatabase(t)
+	assertAllSucceed(t, []*command{fence(t, nil, "migrate", "--on", db.URL())})
+	proxy := testserver.NewProxy(t, db.Addr())
+	on := strings.Replace(db.Via(proxy.Addr()), "@", "@"+deadHost(t)+",", 1)
+	job := fence(t, nil, append([]string{"run", "--on", on, "--name", "n", "--ttl", "90s"}, script("trap 'exit 0' TERM; echo ready; "+idle)...)...)
+	job.line()
+	proxy.Cut() // the release needs a new connection
+	proxy.Heal()
+	job.signal(syscall.SIGTERM)
+	_, _, stderr := job.wait()
+	require.NotContains(t, stderr, "deadline")
+	require.Empty(t, db.Strings("SELECT name FROM fencelock_locks WHERE owner IS NOT NULL"))
 }

@@ -92,7 +92,7 @@ func runJob(ctx context.Context, c *cli.Command, out *output, argv []string) err
 		// Otherwise a program that cannot start on this machine would not run on any other machine either.
 		releasing = option.CancelMinHold(releasing)
 	}
-	release(releasing, out, lock, &code)
+	release(releasing, b.extend(defTimeout), out, lock, &code)
 	out.note("released", fields{"name": lock.Name(), "token": lock.Token().String(), "held_ms": time.Since(start).Milliseconds(), "code": code})
 	out.note("ended", fields{"name": lock.Name(), "token": lock.Token().String(), "ran_ms": ran.Milliseconds(), "code": code})
 	if err != nil {
@@ -284,8 +284,8 @@ func environment(lock fencelock.Lock) []string {
 
 // release gives up the lock. If it turns out only now that the lock was lost, the exit code says so.
 // If the server does not answer, it deletes the lock when the TTL is over.
-func release(ctx context.Context, out *output, lock fencelock.Lock, code *int) {
-	ctx, cancel := context.WithTimeout(ctx, defTimeout)
+func release(ctx context.Context, limit time.Duration, out *output, lock fencelock.Lock, code *int) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	err := lock.Release(ctx)
 	switch {

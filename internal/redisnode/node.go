@@ -69,6 +69,10 @@ type (
 
 // Node is one endpoint: a server or a cluster. It is safe for concurrent use.
 type Node struct {
+	// OneOfMany says that other servers can stand in for this one. Then READONLY fails a call without
+	// a pass through the pool, for which the caller would wait in vain. Set it before the first call.
+	OneOfMany bool
+
 	client   Client
 	cluster  clusterClient // nil if the client is not one
 	sentinel bool          // the cluster client has only one master, which sentinels name
