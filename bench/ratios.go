@@ -131,6 +131,7 @@ func serviceGoals() []goal {
 	all := []goal{
 		{"service", "fencelock/redis", "redislock", locks, 0.85, 0},
 		{"service-fsync", "fencelock/redis", "redislock", locks, 0.80, 0},
+		{"service", "fencelock/mongo", bestPeer, locks, 0.70, 0},
 		{"service", "fencelock/pg.TxLock", xactByHand, locks, 0, 0},
 		{"service", "fencelock/pg.TxLock", pgTableName, locks, 0, 0},
 		{"service", "fencelock/pg.WithTxLock", pgTableName, locks, 1.1, 0},
@@ -151,12 +152,12 @@ func serviceGoals() []goal {
 
 // podsGoals compare the hand-over between processes: its rate, and the longest wait.
 func podsGoals() (all []goal) {
-	least := map[string]float64{"mysql.NewLease": 0.80, "pgsql.NewLease" + withSchema: 0.72}
+	least := map[string]float64{"mysql.NewLease": 0.80, "pgsql.NewLease" + withSchema: 0.72, "mongo": 0.90}
 	for _, who := range []string{
 		"redis", "redlock-3", "pg.NewLease", "pgsql.NewLease" + withSchema, "pg.NewAdvisory",
 		"mysql.NewLease", "mysql.NewAdvisory", "etcd", "zk",
 		"mysql.TxLock", "pgsql.TxLock" + withSchema, "pg.TxLock",
-		"mysql.WithTxLock", "pgsql.WithTxLock", "pg.WithTxLock",
+		"mysql.WithTxLock", "pgsql.WithTxLock", "pg.WithTxLock", "mongo",
 	} {
 		all = append(all,
 			goal{"pods", "fencelock/" + who, peerOf(who), locks, least[who], 0},
