@@ -109,3 +109,13 @@ func TestTheUpdateOfThePageRefusesAStaleToken(t *testing.T) {
 		require.Equal(t, []string{"100"}, paid)
 	}
 }
+
+// To the shell, 0089 is an invalid octal number.
+func TestTheCounterOfThePageKeepsAFileThatItCannotParse(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.must(0, "echo 0089 > count")
+	code, _, stderr := d.sh(scriptOfThePage(t, "fencelock admit"), "FENCELOCK_TOKEN=7").wait()
+	require.Equal(t, "0089\n", d.read("count"))
+	require.NotZero(t, code, stderr)
+}
