@@ -214,3 +214,46 @@ func TestBadInput(t *testing.T) {
 	_, err = gocronlock.Locker(locker, fencelock.MinHold(-1)).Lock(t.Context(), "report")
 	require.ErrorContains(t, err, "option MinHold(-1ns) is negative")
 }
+
+func TestTheExampleEndsIfTheStoreIsDownAtTheStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, down := mem.NewServer(), errors.New("the store is down")
+		locker, err := mem.New(server)
+		require.NoError(t, err)
+		defer locker.Close(t.Context())
+		server.Fail(down)
+		time.AfterFunc(time.Second/2, func() { server.Fail(nil) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		err = runOnLeader(ctx, locker, time.Minute, gocron.NewTask(func() {}))
+		require.NoError(t, ctx.Err(), "it must not wait for the shutdown")
+		require.ErrorIs(t, err, down)
+	})
+}
+
+func TestTheExampleOutlivesFaultsAndLeadsUntilItsJobHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker, err := mem.New(server)
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var runs atomic.Int32
+		var led atomic.Bool
+		require.NoError(t, runOnLeader(ctx, locker, time.Minute, gocron.NewTask(func() error {
+			switch runs.Add(1) {
+			case 1:
+				return errors.New("the job has failed")
+			case 2:
+				server.Expire("scheduler")
+			default:
+				cancel()
+				time.Sleep(time.Second)
+				led.Store(len(server.Held()) == 1)
+			}
+			return nil
+		})))
+		require.True(t, led.Load())
+		require.Empty(t, server.Held())
+	})
+}

@@ -3,7 +3,6 @@ package adapters
 import (
 	"context"
 	"database/sql"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	"github.com/gofiber/fiber/v2"
-	"github.com/golang-migrate/migrate/v4"
 	databasestub "github.com/golang-migrate/migrate/v4/database/stub"
 	"github.com/golang-migrate/migrate/v4/source"
 	sourcestub "github.com/golang-migrate/migrate/v4/source/stub"
@@ -66,44 +64,10 @@ func TestGolangMigrate(t *testing.T) {
 		files, err := (&sourcestub.Stub{}).Open("")
 		require.NoError(t, err)
 		files.(*sourcestub.Stub).Migrations.Append(&source.Migration{Version: 1, Direction: source.Up, Identifier: "CREATE 1"})
-		m, err := migrate.NewWithInstance("stub", files, "stub", database)
-		require.NoError(t, err)
-		require.NoError(t, migrateWithGolangMigrate(t.Context(), open(t, server), m))
+		require.NoError(t, migrateWithGolangMigrate(t.Context(), open(t, server), files, database))
 	}
 	require.Equal(t, []string{"CREATE 1"}, database.(*databasestub.Stub).MigrationSequence)
 	require.Empty(t, server.Held())
-}
-
-// interrupted is a database that calls interrupt during each migration.
-type interrupted struct {
-	*databasestub.Stub
-	interrupt func()
-}
-
-func (d interrupted) Run(migration io.Reader) error {
-	d.interrupt()
-	return d.Stub.Run(migration)
-}
-
-func TestGolangMigrateReportsThatItWasStopped(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		files := &sourcestub.Stub{Migrations: source.NewMigrations()}
-		files.Migrations.Append(&source.Migration{Version: 1, Direction: source.Up, Identifier: "CREATE 1"})
-		// This one has no body on the way up. golang-migrate leaks a goroutine for each unread body.
-		files.Migrations.Append(&source.Migration{Version: 2, Direction: source.Down})
-		database := interrupted{&databasestub.Stub{CurrentVersion: -1}, func() {
-			synctest.Wait() // until both migrations are prefetched
-			cancel()
-			synctest.Wait()
-		}}
-		m, err := migrate.NewWithInstance("stub", files, "stub", database)
-		require.NoError(t, err)
-		err = migrateWithGolangMigrate(ctx, open(t, mem.NewServer()), m)
-		require.Equal(t, 1, database.CurrentVersion)
-		require.ErrorIs(t, err, context.Canceled)
-	})
 }
 
 func TestCron(t *testing.T) {

@@ -14,8 +14,15 @@ import (
 // once returns a job that runs on one of many replicas.
 func once(locker fencelock.Locker, name string, job func(context.Context, fencelock.Token) error) cron.Job {
 	return cron.FuncJob(func() {
-		err := fencelock.WithLock(context.Background(), locker, name, job, fencelock.Wait(0), fencelock.MinHold(time.Minute))
-		if err != nil && !errors.Is(err, fencelock.ErrHeld) { // ErrHeld: another replica runs it
+		began := false
+		err := fencelock.WithLock(context.Background(), locker, name, func(ctx context.Context, token fencelock.Token) error {
+			began = true // from here on, ErrHeld comes from a lock inside the job
+			return job(ctx, token)
+		}, fencelock.Wait(0), fencelock.MinHold(time.Minute))
+		if !began && errors.Is(err, fencelock.ErrHeld) {
+			return // another replica runs it
+		}
+		if err != nil {
 			log.Printf("job %s: %v", name, err)
 		}
 	})

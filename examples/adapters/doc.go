@@ -1,2 +1,2 @@
-// Package adapters has the code of docs/adapters.md. Copy what you need.
+// Package adapters has the code that docs/adapters.md links to. Copy what you need.
 package adapters

@@ -44,7 +44,9 @@ func (l *fiberLocker) Unlock(key string) error {
 	if !ok {
 		return nil
 	}
-	return lock.Release(context.Background())
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return lock.Release(ctx) // after the deadline, the release goes on in the background
 }
 
 func (l *fiberLocker) removeOldest(key string) (fencelock.Lock, bool) {
@@ -62,6 +64,8 @@ func (l *fiberLocker) removeOldest(key string) (fencelock.Lock, bool) {
 	return locks[0], true
 }
 
+// Clients choose the keys, so pass a Locker with a Prefix of its own. Otherwise they can take any
+// lock of your service. Stop all instances of a running service before you change its Prefix.
 func useIdempotency(app *fiber.App, locker fencelock.Locker, responses fiber.Storage) {
 	app.Use(idempotency.New(idempotency.Config{Lock: newFiberLocker(locker), Storage: responses}))
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"github.com/golang-migrate/migrate/v4"
+	"github.com/golang-migrate/migrate/v4/database"
+	"github.com/golang-migrate/migrate/v4/source"
 	"github.com/pressly/goose/v3"
 
 	"github.com/fencelock/fencelock"
@@ -17,17 +19,20 @@ func migrateWithGoose(ctx context.Context, locker fencelock.Locker, provider *go
 	})
 }
 
-func migrateWithGolangMigrate(ctx context.Context, locker fencelock.Locker, m *migrate.Migrate) error {
-	err := fencelock.WithLock(ctx, locker, "migrations", func(ctx context.Context, _ fencelock.Token) error {
+// files comes from source.Open or iofs.New, and db from database.Open or your driver's
+// WithInstance. The caller closes both.
+func migrateWithGolangMigrate(ctx context.Context, locker fencelock.Locker, files source.Driver, db database.Driver) error {
+	return fencelock.WithLock(ctx, locker, "migrations", func(ctx context.Context, _ fencelock.Token) error {
+		// Each call needs a new Migrate. Once one was stopped, its Up does nothing and returns nil.
+		m, err := migrate.NewWithInstance("files", files, "db", db)
+		if err != nil {
+			return err
+		}
 		stop := context.AfterFunc(ctx, func() { m.GracefulStop <- true }) // after the migration that is running
 		defer stop()
-		if err := m.Up(); err != nil {
+		if err = m.Up(); err != nil && !errors.Is(err, migrate.ErrNoChange) {
 			return err
 		}
 		return context.Cause(ctx) // Up also returns nil if it was stopped halfway
 	})
-	if errors.Is(err, migrate.ErrNoChange) {
-		return nil
-	}
-	return err
 }

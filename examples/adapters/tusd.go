@@ -62,9 +62,13 @@ func (l *tusLock) watch(ctx context.Context, requestUnlock func()) {
 
 func (l *tusLock) Unlock() error {
 	l.stop()
-	return l.lock.Release(context.Background())
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return l.lock.Release(ctx) // after the deadline, the release goes on in the background
 }
 
+// Clients choose the ids, so pass a Locker with a Prefix of its own. Otherwise they can take any
+// lock of your service. Stop all instances of a running service before you change its Prefix.
 func shareUploads(composer *handler.StoreComposer, locker fencelock.Inspector) {
 	composer.UseLocker(tusLocker{locker})
 }

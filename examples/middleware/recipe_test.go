@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -138,4 +139,19 @@ func TestNoCacheMayAnswerAReadWithAToken(t *testing.T) {
 	require.Equal(t, "no-store", response.Get("Cache-Control"))
 	_, response = headers(t.Context())
 	require.Equal(t, fenced.Header, response.Get("Vary"))
+}
+
+func TestAFailedIfMatchIsNoStaleToken(t *testing.T) {
+	server := httptest.NewServer(fenced.Require(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("ETag", `"2"`)
+		http.ServeContent(w, r, "", time.Time{}, strings.NewReader("text"))
+	})))
+	defer server.Close()
+	req, err := http.NewRequestWithContext(fenced.With(t.Context(), 34), http.MethodGet, server.URL, nil)
+	require.NoError(t, err)
+	req.Header.Set("If-Match", `"1"`)
+	resp, err := fenced.Transport{Base: server.Client().Transport}.RoundTrip(req)
+	require.NoError(t, err)
+	defer resp.Body.Close()
+	require.Equal(t, http.StatusPreconditionFailed, resp.StatusCode)
 }

@@ -1,5 +1,5 @@
-// Command nightly runs a job exactly once a night, although every replica starts it. Start it several times,
-// one after the other or at the same time. Only one process does the work of tonight.
+// Command nightly pays an amount once a night, although every replica starts the job. Start it
+// several times, one after the other or at the same time. Only one process pays tonight's amount.
 //
 //	go -C examples run ./nightly redis://localhost:6379
 //
@@ -32,13 +32,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ran, err := n.run(ctx, time.Now().Format(time.DateOnly), func(ctx context.Context, token fencelock.Token) error {
+	ran, err := n.run(ctx, time.Now().Format(time.DateOnly), func(ctx context.Context, token fencelock.Token) (int64, error) {
 		fmt.Println("working with token", token)
 		select {
 		case <-time.After(time.Second): // the work
-			return nil
+			return 100, nil
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return 0, context.Cause(ctx)
 		}
 	})
 	if err = errors.Join(err, n.close()); err != nil {

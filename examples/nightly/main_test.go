@@ -3,17 +3,21 @@ package main
 import (
 	"context"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/examples/internal/recipetest"
 	"github.com/fencelock/fencelock/examples/internal/storytest"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
 )
 
 func TestMain(m *testing.M) { storytest.MainOf(m, main) }
@@ -55,9 +59,9 @@ func TestEachNightOnce(t *testing.T) {
 		t.Cleanup(func() { require.NoError(t, n.close()) })
 		all.Go(func() {
 			for _, night := range nights {
-				_, err := n.run(context.Background(), night, func(context.Context, fencelock.Token) error {
+				_, err := n.run(context.Background(), night, func(context.Context, fencelock.Token) (int64, error) {
 					ran[night].Add(1)
-					return nil
+					return 1, nil
 				})
 				if err != nil {
 					t.Error(err)
@@ -83,7 +87,7 @@ func TestALateReplicaMarksNothing(t *testing.T) {
 		require.NoError(t, a.close())
 		require.NoError(t, b.close())
 	}()
-	_, err = a.run(t.Context(), "2026-12-02", func(ctx context.Context, token fencelock.Token) error {
+	_, err = a.run(t.Context(), "2026-12-02", func(ctx context.Context, token fencelock.Token) (int64, error) {
 		// The first renewal, after 100 ms, stores the holder. If it came later than Break, a would
 		// notice the loss, and its write would not even reach the fence.
 		testlock.Eventually(t, func() bool {
@@ -92,11 +96,59 @@ func TestALateReplicaMarksNothing(t *testing.T) {
 		}, "the first renewal")
 		// An operator thinks that a hangs, and takes its lock away.
 		require.NoError(t, b.locker.Break(ctx, name, token))
-		ran, err := b.run(context.WithoutCancel(ctx), "2026-12-03", func(context.Context, fencelock.Token) error { return nil })
+		ran, err := b.run(context.WithoutCancel(ctx), "2026-12-03", func(context.Context, fencelock.Token) (int64, error) { return 1, nil })
 		require.NoError(t, err)
 		require.True(t, ran)
-		return nil // a goes on
+		return 1, nil // a goes on
 	})
 	require.ErrorIs(t, err, fencelock.ErrStale)
 	require.Equal(t, "2026-12-03", b.client.Get(t.Context(), done).Val())
+	require.Equal(t, "1", b.client.Get(t.Context(), paid).Val())
+}
+
+func TestANightIsPaidOnceAfterAFault(t *testing.T) {
+	t.Parallel()
+	recipetest.CheckFaults(t, func(t *testing.T) recipetest.Wrapper {
+		n, err := open("redis://" + testserver.StartRedis(t).Addr())
+		require.NoError(t, err)
+		n.locker, err = redis.New(n.client, fencelock.TTL(6*time.Second)) // notices a loss sooner
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, n.close()) })
+		require.NoError(t, n.client.Set(t.Context(), paid, 0, 0).Err())
+		var held fencelock.Token
+		return recipetest.Wrapper{
+			Call: func(ctx context.Context, work recipetest.Work) error {
+				_, failure := n.run(ctx, "2026-12-01", func(ctx context.Context, token fencelock.Token) (int64, error) {
+					held = token
+					return 1, work(ctx)
+				})
+				return failure
+			},
+			Results: func() int {
+				sum, failure := n.client.Get(t.Context(), paid).Int()
+				require.NoError(t, failure)
+				return sum
+			},
+			Lose: func() { require.NoError(t, n.locker.Break(t.Context(), name, held)) },
+		}
+	})
+}
+
+func TestANightIsPaidOnceIfTheClientRepeatsTheScript(t *testing.T) {
+	t.Parallel()
+	server := testserver.StartRedis(t)
+	proxy := testserver.NewRedisProxy(t, server.Addr())
+	n, err := open("redis://" + proxy.Addr())
+	require.NoError(t, err)
+	defer func() { require.NoError(t, n.close()) }()
+	hundred := func(context.Context, fencelock.Token) (int64, error) { return 100, nil }
+	_, err = n.run(t.Context(), "2026-12-01", hundred) // loads the script
+	require.NoError(t, err)
+
+	cut := proxy.CutReply(func(request []string) bool { return slices.Contains(request, paid) })
+	ran, err := n.run(t.Context(), "2026-12-02", hundred)
+	cut.Wait()
+	require.NoError(t, err)
+	require.True(t, ran)
+	require.Equal(t, "200", server.Do("GET", paid))
 }

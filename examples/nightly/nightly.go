@@ -10,50 +10,66 @@ import (
 	"github.com/fencelock/fencelock/redis"
 )
 
-// nightly runs a job exactly once a night, on one of many replicas. All of them call run.
+// nightly stores the result of a job once a night, on one of many replicas. All of them call run.
 //
 // The lock alone is not enough. A replica whose clock is slow would run the job again after the first one has
 // finished. The option MinHold makes this unlikely, and often that is all you need:
 //
 //	err := fencelock.WithLock(ctx, locker, "nightly", job, fencelock.Wait(0), fencelock.MinHold(time.Hour))
 //
-// But MinHold cannot rule it out: if the lock is lost, the next replica gets it at once. So if a second
-// run does harm, also record which night was done last, and protect the record by a fence.
+// But MinHold cannot rule it out: if the lock is lost, the next replica gets it at once. So run
+// records which night was done last, in the same fenced step that writes the result. With two
+// steps, a replica could stop between them, and the next one would pay the night again.
+//
+// The job itself runs again if its replica stops or loses the lock before that step. So work
+// outside this store, such as an e-mail or a call to a bank, can still happen twice. Give such a
+// service the night as an idempotency key.
 type nightly struct {
 	locker *redis.Locker
 	client *goredis.Client
 	fence  *redis.Fence
 }
 
+// The keys are in the same slot of a Redis Cluster as the fence.
 const (
 	name = "nightly"
-	done = "{nightly}:done" // the last night, in the same slot of a Redis Cluster as the fence
+	done = "{nightly}:done" // the last night
+	paid = "{nightly}:paid" // the sum of all nights
 )
 
-var errDone = errors.New("another replica has already done the work of this night")
+// pay checks the night again, because go-redis repeats a request whose reply was lost. INCRBY comes
+// first because it can fail, and Redis does not roll a script back.
+const pay = `
+	local done, paid, night, amount = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
+	if (redis.call('GET', done) or '') < night then
+		redis.call('INCRBY', paid, amount)
+		redis.call('SET', done, night)
+	end
+	return 1`
 
-// run waits until the job of a night, such as 2026-12-01, is done, and reports whether this replica has
-// done it. If a replica fails or dies, the next one that is waiting takes its place. That is why run does
-// not use Wait(0). The ctx of the job ends if the lock is lost.
-func (n nightly) run(ctx context.Context, night string, job func(ctx context.Context, token fencelock.Token) error) (bool, error) {
-	err := fencelock.WithLock(ctx, n.locker, name, func(ctx context.Context, token fencelock.Token) error {
-		if err := n.fence.Admit(ctx, name, token); err != nil { // before the first read
+// job computes what is to be paid, and writes nothing. Its ctx ends if the lock is lost.
+type job func(ctx context.Context, token fencelock.Token) (amount int64, err error)
+
+// run waits until a night, such as 2026-12-01, is paid, and reports whether this replica has paid
+// it. If a replica fails or dies, the next one that is waiting takes its place. That is why run
+// does not use Wait(0). After an error, the night may have been paid; it is safe to call run again.
+func (n nightly) run(ctx context.Context, night string, compute job) (bool, error) {
+	ran := false
+	result := fencelock.WithLock(ctx, n.locker, name, func(ctx context.Context, token fencelock.Token) error {
+		last, err := n.fence.Get(ctx, name, token, done).Result() // admits the token and reads
+		if err != nil && !errors.Is(err, goredis.Nil) {
 			return err
 		}
-		last, err := n.client.Get(ctx, done).Result()
-		switch {
-		case err != nil && !errors.Is(err, goredis.Nil):
-			return err
-		case last >= night:
-			return errDone
+		if last >= night {
+			return nil
 		}
-		if err := job(ctx, token); err != nil {
+		amount, err := compute(ctx, token)
+		if err != nil {
 			return err
 		}
-		return n.fence.Set(ctx, name, token, done, night) // refused once a later holder has used the fence
+		_, err = n.fence.Do(ctx, name, token, pay, []string{done, paid}, night, amount)
+		ran = err == nil
+		return err
 	})
-	if errors.Is(err, errDone) {
-		return false, nil
-	}
-	return err == nil, err
+	return ran, result
 }

@@ -1,4 +1,4 @@
-// Command queue adds jobs to a table in PostgreSQL, and works until no job is open. Run as many
+// Command queue adds jobs to a table in PostgreSQL, and works through the open ones. Run as many
 // copies as you like, and pause or kill any of them: the result of each job is committed once.
 //
 //	go -C examples run ./queue -db postgres://…
@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"time"
 
@@ -21,17 +22,21 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-// handler does a job outside any transaction. If a worker loses its lock, another one calls the
-// handler again. So an e-mail could be sent twice, although only one result is committed.
+// handler does a job outside any transaction. If a worker loses its lock, ctx ends, and the job's
+// next holder calls the handler again. So an e-mail could be sent twice, although only one result
+// is committed.
 type handler func(ctx context.Context, job string) (result string, err error)
 
-// drain does jobs until none is open.
+// drain works through the open jobs, and returns the errors of those that have failed. A failed job
+// stays open for other workers and later runs, but this call does not try it again.
 func drain(ctx context.Context, pool *pgxpool.Pool, locker *pg.Locker, handle handler) error {
+	failed := []string{} // nil would be sent as NULL, and the query would find no job
+	var failures error
 	for {
-		rows, _ := pool.Query(ctx, `SELECT name FROM example_jobs WHERE NOT done LIMIT 50`)
+		rows, _ := pool.Query(ctx, `SELECT name FROM example_jobs WHERE NOT done AND name <> ALL($1) LIMIT 50`, failed)
 		open, err := pgx.CollectRows(rows, pgx.RowTo[string]) // also returns the error of Query
 		if err != nil || len(open) == 0 {
-			return err
+			return errors.Join(failures, err)
 		}
 		lock, err := locker.TryAny(ctx, open...)
 		if errors.Is(err, fencelock.ErrHeld) { // others have all of them, but may die
@@ -39,15 +44,38 @@ func drain(ctx context.Context, pool *pgxpool.Pool, locker *pg.Locker, handle ha
 			continue
 		}
 		if err != nil {
-			return err
+			return errors.Join(failures, err)
 		}
-		err = do(ctx, pool, lock.Name(), lock.Token(), handle)
-		_ = lock.Release(ctx) // after a loss, the fence has decided whose result counts
-
-		if err != nil && !errors.Is(err, fencelock.ErrStale) { // ErrStale: another worker has taken over
-			return err
+		job := lock.Name()
+		lost, err := whileHeld(ctx, lock, func(ctx context.Context) error { return do(ctx, pool, job, lock.Token(), handle) })
+		switch {
+		case err != nil && lost:
+			log.Printf("%s: the lock was lost, so its next holder does the job: %v", job, err)
+		case err != nil:
+			failed = append(failed, job)
+			failures = errors.Join(failures, fmt.Errorf("%s: %w", job, err))
 		}
 	}
+}
+
+// whileHeld is like fencelock.WithLock, for a lock that we already hold. It cancels the work if the
+// lock is lost, and releases the lock even after a panic.
+func whileHeld(ctx context.Context, lock fencelock.Lock, work func(context.Context) error) (lost bool, err error) {
+	defer func() {
+		releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		lost = errors.Is(lock.Release(releasing), fencelock.ErrLost) // other failures are retried for us
+	}()
+	working, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	go func() {
+		select {
+		case <-lock.Lost():
+			stop(lock.Err())
+		case <-working.Done():
+		}
+	}()
+	return false, work(working)
 }
 
 func do(ctx context.Context, pool *pgxpool.Pool, job string, token fencelock.Token, handle handler) error {
@@ -112,10 +140,7 @@ func setUp(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := pg.Migrate(ctx, pool); err != nil {
 		return err
 	}
-	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		if _, err := pg.TxLock(ctx, tx, "example-set-up"); err != nil { // concurrent CREATEs can fail
-			return err
-		}
+	return pg.WithTxLock(ctx, pool, "example-set-up", func(tx pgx.Tx) error { // concurrent CREATEs can fail
 		_, err := tx.Exec(ctx, `
 			CREATE TABLE IF NOT EXISTS example_jobs (name text PRIMARY KEY, done boolean NOT NULL DEFAULT false);
 			CREATE TABLE IF NOT EXISTS example_results (job text NOT NULL, result text NOT NULL);

@@ -1,6 +1,8 @@
 package sql
 
 import (
+	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"sync"
@@ -13,6 +15,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/examples/internal/recipetest"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg/pgsql"
@@ -78,4 +81,32 @@ func writeWithRecipes(t *testing.T, config *gorm.Config) {
 	}
 	adding.Wait()
 	require.Equal(t, []string{"22"}, server.Strings("SELECT total FROM invoices WHERE id = 'GORM locked'"))
+}
+
+func TestGORMSurvivesFaults(t *testing.T) {
+	t.Parallel()
+	recipetest.CheckFaults(t, func(t *testing.T) recipetest.Wrapper {
+		_, db := openPostgres(t)
+		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: db}))
+		require.NoError(t, err)
+		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
+			return inGORM(ctx, orm, func(tx *gorm.DB) error {
+				require.NoError(t, tx.Create(&invoice{ID: rand.Text()}).Error)
+				return work(tx.Statement.Context)
+			})
+		})
+	})
+}
+
+func TestSqlxSurvivesFaults(t *testing.T) {
+	t.Parallel()
+	recipetest.CheckFaults(t, func(t *testing.T) recipetest.Wrapper {
+		_, db := openPostgres(t)
+		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
+			return inSqlx(sqlx.NewDb(db, "pgx"), func(tx *sqlx.Tx) error {
+				tx.MustExecContext(ctx, "INSERT INTO invoices (id) VALUES ($1)", rand.Text())
+				return work(ctx)
+			})
+		})
+	})
 }

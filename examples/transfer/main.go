@@ -1,6 +1,6 @@
-// Command transfer moves money between accounts in PostgreSQL, under pg.TxLock. Run as many copies
-// as you like, and pause or kill any of them: the sum of the balances stays the same. A copy that is
-// paused in a transaction blocks the others, unless you set idle_in_transaction_session_timeout.
+// Command transfer moves money between accounts in PostgreSQL, under pg.WithTxLock. Run as many
+// copies as you like, and pause or kill any of them: the sum of the balances stays the same. If a
+// copy is paused in a transaction, the server ends that transaction after 10 seconds.
 //
 //	go -C examples run ./transfer -db postgres://…
 //
@@ -28,14 +28,15 @@ const (
 
 var errNoFunds = errors.New("insufficient funds")
 
+func lockName(account int) string { return fmt.Sprint("example-account/", account) }
+
 // transfer needs no fence, because the transaction cannot lose its locks and still commit.
 func transfer(ctx context.Context, pool *pgxpool.Pool, from, to int, amount int64) error {
-	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		// Lock in a fixed order. Otherwise two transfers in opposite directions could deadlock.
-		for _, id := range []int{min(from, to), max(from, to)} {
-			if _, err := pg.TxLock(ctx, tx, fmt.Sprint("example-account/", id)); err != nil {
-				return err
-			}
+	// Lock in a fixed order. Otherwise two transfers in opposite directions could deadlock.
+	first, second := lockName(min(from, to)), lockName(max(from, to))
+	return pg.WithTxLock(ctx, pool, first, func(tx pgx.Tx) error {
+		if _, err := pg.TxLock(ctx, tx, second); err != nil {
+			return err
 		}
 		if err := add(ctx, tx, from, -amount); err != nil {
 			return err
@@ -94,10 +95,7 @@ func setUp(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := pg.Migrate(ctx, pool); err != nil {
 		return err
 	}
-	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		if _, err := pg.TxLock(ctx, tx, "example-set-up"); err != nil { // concurrent CREATEs can fail
-			return err
-		}
+	return pg.WithTxLock(ctx, pool, "example-set-up", func(tx pgx.Tx) error { // concurrent CREATEs can fail
 		_, err := tx.Exec(ctx, fmt.Sprintf(`CREATE TABLE IF NOT EXISTS example_accounts AS
 			SELECT generate_series(0, %d) AS id, %d::bigint AS balance`, accounts-1, openingBalance))
 		return err

@@ -2,6 +2,8 @@
 //
 // Holder A and the later holder B each read a number, add to it and write it back. A can be paused
 // before any of its steps, so [Recipe.Check] runs every interleaving of their steps.
+//
+// [CheckFaults] is for recipes that take a function of the user.
 package recipetest
 
 import (

@@ -37,6 +37,10 @@ import (
 // Header is the header of a request that has a token.
 const Header = "Fencing-Token"
 
+// staleHeader marks the answer to a stale token. The status 412 alone can also mean that another
+// precondition has failed, such as If-Match.
+const staleHeader = "Fencing-Token-Stale"
+
 type key struct{}
 
 // With returns a ctx with the token.
@@ -51,7 +55,7 @@ func From(ctx context.Context) (t fencelock.Token, ok bool) {
 }
 
 // Transport is an http.RoundTripper that sends the token in the ctx of a request, and
-// turns the answer 412 to one with a token into an error that matches
+// turns the answer of [Fail] to a stale token into an error that matches
 // fencelock.ErrStale.
 type Transport struct{ Base http.RoundTripper }
 
@@ -69,7 +73,7 @@ func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r.Header.Set(Header, token.String())
 	r.Header.Add("Cache-Control", "no-cache") // a cache cannot admit the token
 	resp, err := base.RoundTrip(r)
-	if err == nil && resp.StatusCode == http.StatusPreconditionFailed {
+	if err == nil && resp.StatusCode == http.StatusPreconditionFailed && resp.Header.Get(staleHeader) != "" {
 		_ = resp.Body.Close()
 		return nil, fmt.Errorf("%s %s: token %d: %w", r.Method, r.URL.Path, token, fencelock.ErrStale)
 	}
@@ -108,6 +112,7 @@ func Optional(next http.Handler) http.Handler {
 // a stale token, else 500.
 func Fail(w http.ResponseWriter, err error) {
 	if errors.Is(err, fencelock.ErrStale) {
+		w.Header().Set(staleHeader, "true")
 		http.Error(w, "the token is stale, because a later holder of the lock has already read or written", http.StatusPreconditionFailed)
 		return
 	}

@@ -2,6 +2,7 @@ package withent
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"testing"
@@ -86,4 +87,16 @@ func TestOnlyAnErrorRollsBack(t *testing.T) {
 		return undo
 	})), undo)
 	require.EqualValues(t, 1, unfenced.Invoice.GetX(ctx, "a").Total)
+}
+
+func TestEntSurvivesFaults(t *testing.T) {
+	recipetest.CheckFaults(t, func(t *testing.T) recipetest.Wrapper {
+		db, _ := open(t)
+		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
+			return inEnt(func(client *ent.Client) error {
+				require.NoError(t, setTotal(ctx, client, rand.Text(), 1))
+				return work(ctx)
+			})
+		})
+	})
 }
