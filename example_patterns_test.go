@@ -39,21 +39,29 @@ func ExampleMinHold_backgroundJob() {
 		// In the request. enqueue stores the token with the job.
 		return fencelock.WithLock(ctx, locker, "export/7", enqueue, fencelock.Wait(0), fencelock.MinHold(time.Hour))
 	}
-	job := func(locker fencelock.Breaker, token fencelock.Token) error {
+	job := func(ctx context.Context, locker fencelock.Breaker, token fencelock.Token) error {
 		// In the job, in any process. export writes behind a fence.
-		return errors.Join(export(ctx, token), locker.Break(ctx, "export/7", token))
+		err := export(ctx, token)
+		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // ctx may have ended
+		defer cancel()
+		return errors.Join(err, locker.Break(ending, "export/7", token))
 	}
 
 	web, worker := newLocker(server), newLocker(server)
 	fmt.Println(request(web), web.Close(ctx))
 	fmt.Println(errors.Is(request(newLocker(server)), fencelock.ErrHeld))
-	fmt.Println(job(worker, <-jobs))
+	fmt.Println(job(ctx, worker, <-jobs))
 	fmt.Println(request(newLocker(server)))
+
+	cancelled, cancel := context.WithCancel(ctx)
+	cancel()
+	fmt.Println(errors.Is(job(cancelled, worker, <-jobs), context.Canceled), server.Held())
 	// Output:
 	// <nil> <nil>
 	// true
 	// <nil>
 	// <nil>
+	// true []
 }
 
 // At most twenty callers, in all processes together, ask a service at the same time.

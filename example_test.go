@@ -67,35 +67,46 @@ func ExampleWithLock_try() {
 		func(context.Context, fencelock.Token) error { return nil }, fencelock.Wait(0))
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("another replica runs the job")
+	} else if err != nil {
+		fmt.Println(err)
 	}
 	_ = lock.Release(ctx)
 	// Output: another replica runs the job
 }
 
-// The lock is lost while a shop sells its last mug. Finished tells the shop that the mug is sold,
-// so it must not ask the customer to try again.
+// A shop sells its last mug. It may ask the customer to try again only if it knows that nothing
+// was written. Finished tells it that the mug is sold, although the lock was lost.
 func ExampleLostError() {
 	server := mem.NewServer()
 	locker := newLocker(server)
+	sell := func(write func() error) {
+		began := false
+		err := fencelock.WithLock(context.Background(), locker, "mugs", func(context.Context, fencelock.Token) error {
+			began = true
+			return write()
+		}, fencelock.Wait(0))
 
-	err := fencelock.WithLock(context.Background(), locker, "mugs",
-		func(context.Context, fencelock.Token) error {
-			server.Expire("mugs")
-			return nil // the mug is sold
-		})
-
-	var lost *fencelock.LostError
-	switch {
-	case err == nil:
-		fmt.Println("sold")
-	case errors.As(err, &lost) && lost.Finished:
-		fmt.Println("sold, but somebody else may have sold the same mug")
-	case errors.Is(err, fencelock.ErrLost):
-		fmt.Println("not known yet: look up the order before you try again")
-	default:
-		fmt.Println("not sold, please try again")
+		var lost *fencelock.LostError
+		switch {
+		case err == nil:
+			fmt.Println("sold")
+		case !began: // the lock is held, or its server is down
+			fmt.Println("not sold, please try again")
+		case errors.As(err, &lost) && lost.Finished:
+			fmt.Println("sold, but somebody else may have sold the same mug")
+		default: // a write that has failed or timed out may still have arrived
+			fmt.Println("not known yet: look up the order before you try again")
+		}
 	}
-	// Output: sold, but somebody else may have sold the same mug
+
+	sell(func() error { server.Expire("mugs"); return nil })
+	sell(func() error { return context.DeadlineExceeded })
+	server.Steal("mugs", time.Minute)
+	sell(func() error { return nil })
+	// Output:
+	// sold, but somebody else may have sold the same mug
+	// not known yet: look up the order before you try again
+	// not sold, please try again
 }
 
 // A holder is paused until its lock has expired. When it resumes, it does not know that somebody
@@ -168,6 +179,8 @@ func ExampleHeldError() {
 	var held *fencelock.HeldError
 	if errors.As(err, &held) {
 		fmt.Printf("%s: try again in %v\n", held.Name, held.For.Round(time.Minute))
+	} else if err != nil {
+		fmt.Println(err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, 600*time.Millisecond)
@@ -232,6 +245,8 @@ func ExampleMinHold() {
 		}, fencelock.Wait(0), fencelock.MinHold(time.Minute))
 		if errors.Is(err, fencelock.ErrHeld) {
 			fmt.Println("replica", replica, "has nothing to do")
+		} else if err != nil {
+			fmt.Println(err)
 		}
 		_ = locker.Close(ctx)
 	}
@@ -241,9 +256,10 @@ func ExampleMinHold() {
 	// replica 2 has nothing to do
 }
 
-// A job must run exactly once a day, even if the lock is lost or a replica is late. MinHold alone
+// A day must be paid exactly once, even if the lock is lost or a replica is late. MinHold alone
 // cannot promise that. So the job records the day together with its result, in one step that the
-// fence checks. With a database, that step is a transaction.
+// fence checks. With a database, that step is a transaction. Work outside that store can still
+// happen twice.
 func ExampleMinHold_exactlyOnce() {
 	server, fence := mem.NewServer(), mem.NewFence()
 	var lastDay string // in the storage, where the result is, too
@@ -318,6 +334,8 @@ func ExampleHolder() {
 	var held *fencelock.HeldError
 	if errors.As(err, &held) {
 		fmt.Println(held.Name, "is held by", held.Holder)
+	} else if err != nil {
+		fmt.Println(err)
 	}
 	// Output:
 	// ask 10.0.0.7:8080

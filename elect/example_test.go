@@ -3,6 +3,7 @@ package elect_test
 import (
 	"context"
 	"fmt"
+	"log"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/elect"
@@ -24,4 +25,26 @@ func ExampleElection() {
 	// Output:
 	// leads: true
 	// context canceled false
+}
+
+// Run returns an error if the lock server is down at the start. Do not ignore it, because this
+// process will not lead after that.
+func ExampleElection_Run() {
+	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	schedule := func(ctx context.Context, _ fencelock.Token) error {
+		fmt.Println("scheduling")
+		stop() // usually at the end of the program
+		<-ctx.Done()
+		return context.Cause(ctx)
+	}
+
+	err := elect.New(locker, "scheduler").Run(ctx, func(ctx context.Context, token fencelock.Token) error {
+		return schedule(ctx, token) // works until ctx ends, and sends the token with each write
+	})
+	if err != nil && ctx.Err() == nil {
+		log.Fatal(err) // this process has left the election
+	}
+	// Output: scheduling
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
@@ -23,7 +24,8 @@ import (
 var members = []string{"etcd1:2379", "etcd2:2379", "etcd3:2379"}
 
 func TestExamples(t *testing.T) {
-	members = one(testserver.StartEtcd(t))
+	server := testserver.StartEtcd(t, testserver.EtcdCheapPasswords)
+	members = one(server)
 	c := client(t, members...)
 	get := func(key string) string {
 		kvs := keys(t, c, key)
@@ -39,6 +41,11 @@ func TestExamples(t *testing.T) {
 	require.Equal(t, "sold the last one\n", testlock.Printed(t, ExampleFence_Txn))
 	require.Equal(t, "all", get("stock/sold"))
 	require.Regexp(t, `^\d+\n$`, testlock.Printed(t, ExampleNewTokens))
+
+	server.RequirePassword("fencelock/")
+	for i, example := range []func(){ExampleNew, ExampleFence, ExampleFence_Txn} {
+		assert.Contains(t, testlock.Logged(example), "user name is empty", "example %d hides the error", i)
+	}
 }
 
 func ExampleNew() {
@@ -71,6 +78,8 @@ func ExampleNew() {
 		}, fencelock.Wait(5*time.Second))
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("somebody else is working on it")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
@@ -109,6 +118,8 @@ func ExampleFence() {
 		})
 	if errors.Is(err, fencelock.ErrStale) {
 		fmt.Println("overtaken by a later holder; nothing was written")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
@@ -131,7 +142,9 @@ func ExampleFence_Txn() {
 	switch {
 	case errors.Is(err, fencelock.ErrStale):
 		fmt.Println("overtaken by a later holder; nothing was written")
-	case err == nil && resp.Succeeded:
+	case err != nil:
+		log.Print(err)
+	case resp.Succeeded:
 		fmt.Println("sold the last one")
 	}
 }

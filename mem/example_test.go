@@ -46,12 +46,16 @@ func Example_pausedHolder() {
 	}
 
 	err := fencelock.WithLock(ctx, first, "stock", func(_ context.Context, token fencelock.Token) error {
-		fence.Admit(ctx, "stock", token) // do this before you read the data
+		if err := fence.Admit(ctx, "stock", token); err != nil { // do this before you read the data
+			return err
+		}
 		seen := stock
 
 		first.Link().Freeze() // nothing reaches the server any more, as if the process were paused
 		err := fencelock.WithLock(ctx, second, "stock", func(ctx context.Context, token fencelock.Token) error {
-			fence.Admit(ctx, "stock", token)
+			if err := fence.Admit(ctx, "stock", token); err != nil {
+				return err
+			}
 			return write(ctx, token, stock-1)
 		})
 		fmt.Println("second:", err)

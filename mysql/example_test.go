@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"strings"
 	"time"
 
@@ -13,9 +14,9 @@ import (
 	"github.com/fencelock/fencelock/mysql"
 )
 
-// pool is your *sql.DB.
+// pool is your *sql.DB. See docs/mysql.md for the DSN.
 func pool() *sql.DB {
-	db, err := sql.Open("mysql", "app:secret@tcp(localhost:3306)/app")
+	db, err := sql.Open("mysql", os.Getenv("MYSQL_DSN"))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -56,6 +57,75 @@ func ExampleLocker_Check() {
 	}
 }
 
+// Every job on the stock is one transaction, so it needs neither a Locker nor a fence.
+func ExampleWithTxLock() {
+	ctx, db := context.Background(), pool()
+	defer db.Close()
+	if failure := mysql.Migrate(ctx, db); failure != nil { // once, at the start
+		log.Fatal(failure)
+	}
+
+	errSoldOut := errors.New("sold out")
+	err := mysql.WithTxLock(ctx, db, "stock/mug", func(tx *sql.Tx) error {
+		var units int
+		if failure := tx.QueryRowContext(ctx, "SELECT units FROM stock WHERE item = 'mug'").Scan(&units); failure != nil {
+			return failure
+		}
+		if units == 0 {
+			return errSoldOut
+		}
+		_, failure := tx.ExecContext(ctx, "UPDATE stock SET units = ? WHERE item = 'mug'", units-1)
+		return failure
+	}, fencelock.Wait(5*time.Second))
+	switch {
+	case err == nil:
+		fmt.Println("sold")
+	case errors.Is(err, errSoldOut):
+		fmt.Println("sold out")
+	case errors.Is(err, fencelock.ErrHeld):
+		fmt.Println("busy, please try again")
+	case errors.Is(err, mysql.ErrCommitUnknown):
+		fmt.Println("not known yet: read the data before you try again")
+	default:
+		log.Print(err)
+	}
+}
+
+// If some job on the data takes several transactions, all jobs hold a lock, and run each of their
+// transactions in WithFence.
+func ExampleWithFence() {
+	ctx, db := context.Background(), pool()
+	defer db.Close()
+	locker, err := mysql.NewLease(db)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
+
+	const name = "invoices/7" // of the lock and of the fence
+	err = fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+		return mysql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error {
+			_, failure := tx.ExecContext(ctx, "UPDATE invoices SET paid = total WHERE id = 7")
+			return failure
+		})
+	})
+	var lost *fencelock.LostError
+	switch {
+	case err == nil, errors.As(err, &lost) && lost.Finished:
+		fmt.Println("paid")
+	case errors.Is(err, fencelock.ErrStale):
+		fmt.Println("a later holder has taken over, and nothing was written")
+	case errors.Is(err, mysql.ErrCommitUnknown):
+		fmt.Println("look at the invoice before you try again")
+	default:
+		log.Print(err)
+	}
+}
+
 func ExampleNewLease() {
 	ctx, db := context.Background(), pool()
 	defer db.Close()
@@ -79,53 +149,74 @@ func ExampleNewLease() {
 		}, fencelock.Wait(5*time.Second))
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("somebody else is at it")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
 // Those who wait queue at the server, and a dead holder's lock is free as soon as
 // its connection has ended. Each hold and each waiter takes a connection of db.
 func ExampleNewAdvisory() {
-	db := pool()
+	ctx, db := context.Background(), pool()
+	defer db.Close()
 	db.SetMaxOpenConns(20)
 	locker, err := mysql.NewAdvisory(db, fencelock.TTL(10*time.Second))
 	if err != nil {
 		log.Fatal(err)
 	}
-	lock, err := locker.Acquire(context.Background(), "nightly")
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
+
+	lock, err := locker.Acquire(ctx, "nightly")
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer lock.Release(context.Background())
+	defer lock.Release(ctx)
+	fmt.Println("working with token", lock.Token())
 }
 
-// A lock that TxLock respects.
+// A session lock that also locks a row, which other programs can see.
 func ExampleNewRow() {
-	locker, err := mysql.NewRow(pool(), fencelock.TTL(10*time.Second))
+	ctx, db := context.Background(), pool()
+	defer db.Close()
+	locker, err := mysql.NewRow(db, fencelock.TTL(10*time.Second))
 	if err != nil {
 		log.Fatal(err)
 	}
-	lock, err := locker.TryAcquire(context.Background(), "account/7")
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
+
+	lock, err := locker.TryAcquire(ctx, "account/7")
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("somebody else is at it")
 		return
 	} else if err != nil {
 		log.Fatal(err)
 	}
-	defer lock.Release(context.Background())
+	defer lock.Release(ctx)
+	fmt.Println("working with token", lock.Token())
 }
 
-// Lock and data in one transaction: no lease, no fence.
+// TxLock takes the lock of WithTxLock in a transaction that has already begun. It does not exclude
+// a lease, and sets no idle timeout; see docs/mysql.md#transactions.
 func ExampleTxLock() {
-	ctx := context.Background()
-	tx, err := pool().BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	ctx, db := context.Background(), pool()
+	defer db.Close()
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer tx.Rollback()
-	if _, err := mysql.TxLock(ctx, tx, "account/7"); err != nil {
+	if _, err = mysql.TxLock(ctx, tx, "stock/mug"); err != nil {
 		log.Fatal(err)
 	}
-	if _, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = balance + 10 WHERE id = 7"); err != nil {
+	if _, err = tx.ExecContext(ctx, "UPDATE stock SET units = units + 10 WHERE item = 'mug'"); err != nil {
 		log.Fatal(err)
 	}
 	if err := tx.Commit(); err != nil {
@@ -133,12 +224,13 @@ func ExampleTxLock() {
 	}
 }
 
-// The holder claims, reads and writes in one transaction, which counts only if
-// no later holder has claimed meanwhile.
+// If another library begins the transaction, make Admit its first statement. Unlike WithFence,
+// NewFence sets no idle timeout; see docs/mysql.md#transactions.
 func ExampleNewFence() {
-	ctx := context.Background()
+	ctx, db := context.Background(), pool()
+	defer db.Close()
 	var token fencelock.Token = 1764547200000000 // of the lock
-	tx, err := pool().BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -147,14 +239,14 @@ func ExampleNewFence() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	err = fence.Admit(ctx, "account/7", token)
+	err = fence.Admit(ctx, "invoices/7", token)
 	if errors.Is(err, fencelock.ErrStale) {
 		fmt.Println("overtaken by a later holder")
 		return
 	} else if err != nil {
 		log.Fatal(err)
 	}
-	if _, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = balance + 10 WHERE id = 7"); err != nil {
+	if _, err = tx.ExecContext(ctx, "UPDATE invoices SET total = total + 10 WHERE id = 7"); err != nil {
 		log.Fatal(err)
 	}
 	if err := tx.Commit(); err != nil {
@@ -162,9 +254,38 @@ func ExampleNewFence() {
 	}
 }
 
-// The transaction lies inside the lock, and the fence comes first.
-func ExampleWithFence() {
+func ExampleNewTokens() {
 	ctx, db := context.Background(), pool()
+	defer db.Close()
+	tokens, err := mysql.NewTokens(db)
+	if err != nil {
+		log.Fatal(err)
+	}
+	token, err := tokens.Next(ctx, "invoices")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(token)
+}
+
+func ExampleNewOptimisticTokens() {
+	ctx, db := context.Background(), pool()
+	defer db.Close()
+	tokens, err := mysql.NewOptimisticTokens(db, fencelock.Prefix("billing/"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	token, err := tokens.Next(ctx, "invoices")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(token)
+}
+
+// Workers that drain the same list.
+func ExampleLocker_TryAny() {
+	ctx, db := context.Background(), pool()
+	defer db.Close()
 	locker, err := mysql.NewLease(db)
 	if err != nil {
 		log.Fatal(err)
@@ -175,94 +296,62 @@ func ExampleWithFence() {
 		locker.Close(closing)
 	}()
 
-	err = fencelock.WithLock(ctx, locker, "invoice/7", func(ctx context.Context, token fencelock.Token) error {
-		return mysql.WithFence(ctx, db, "invoice/7", token, func(tx *sql.Tx) error {
-			_, execErr := tx.ExecContext(ctx, "UPDATE invoices SET paid = total WHERE id = 7")
-			return execErr
-		})
-	})
-	switch {
-	case errors.Is(err, fencelock.ErrStale):
-		fmt.Println("a later holder has taken over, and nothing was written")
-	case errors.Is(err, mysql.ErrCommitUnknown):
-		fmt.Println("look at the invoice before you try again")
-	}
-}
-
-func ExampleNewTokens() {
-	tokens, err := mysql.NewTokens(pool())
-	if err != nil {
-		log.Fatal(err)
-	}
-	token, err := tokens.Next(context.Background(), "invoices")
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(token)
-}
-
-func ExampleNewOptimisticTokens() {
-	tokens, err := mysql.NewOptimisticTokens(pool(), fencelock.Prefix("billing/"))
-	if err != nil {
-		log.Fatal(err)
-	}
-	token, err := tokens.Next(context.Background(), "invoices")
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(token)
-}
-
-// Workers that drain the same list.
-func ExampleLocker_TryAny() {
-	locker, err := mysql.NewLease(pool())
-	if err != nil {
-		log.Fatal(err)
-	}
-	lock, err := locker.TryAny(context.Background(), "job/1", "job/2", "job/3")
+	lock, err := locker.TryAny(ctx, "job/1", "job/2", "job/3")
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("all of them are being worked on")
 		return
 	} else if err != nil {
 		log.Fatal(err)
 	}
-	defer lock.Release(context.Background())
+	defer lock.Release(ctx)
 	fmt.Println("working on", lock.Name())
 }
 
-// A fence of your own in the row that is written: one statement, and what it means
-// if that has changed nothing.
-// This suits only a write that depends on no earlier read.
+// The row itself is the fence: one UPDATE checks and writes. This suits only a write that depends
+// on no earlier read; see docs/sql.md#a-token-in-the-row.
+//
+// The DSN needs clientFoundRows=true. Otherwise an UPDATE that changes no value gives an error.
 func ExampleStaleOrMissing() {
-	ctx := context.Background()
+	ctx, db := context.Background(), pool()
+	defer db.Close()
 	var token fencelock.Token = 1764547200000000 // of the lock
-	tx, err := pool().BeginTx(ctx, nil)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer tx.Rollback()
-	res, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = 10, fence_token = ? WHERE id = ? AND fence_token <= ?", int64(token), 7, int64(token))
-	if err != nil {
-		log.Fatal(err)
-	}
-	if n, err := res.RowsAffected(); err == nil && n == 0 {
-		err = mysql.StaleOrMissing(ctx, tx, "account/7", token, "SELECT fence_token FROM accounts WHERE id = ? FOR UPDATE", 7)
-		switch {
-		case errors.Is(err, fencelock.ErrStale):
-			fmt.Println("overtaken by a later holder")
-		case errors.Is(err, mysql.ErrNoRow):
-			fmt.Println("there is no such account")
+	save := func() error {
+		tx, err := db.BeginTx(ctx, nil)
+		if err != nil {
+			return err
 		}
-		return
+		defer tx.Rollback()
+		result, err := tx.ExecContext(ctx, "UPDATE documents SET title = 'Plan', fence_token = ? WHERE id = ? AND fence_token <= ?", token, 7, token)
+		if err != nil {
+			return err
+		}
+		found, err := result.RowsAffected()
+		if err != nil {
+			return err
+		}
+		if found == 0 {
+			return mysql.StaleOrMissing(ctx, tx, "documents/7", token, "SELECT fence_token FROM documents WHERE id = ? FOR UPDATE", 7)
+		}
+		return tx.Commit()
 	}
-	if err := tx.Commit(); err != nil {
-		log.Fatal(err)
+	err := save()
+	switch {
+	case err == nil:
+		fmt.Println("saved")
+	case errors.Is(err, fencelock.ErrStale):
+		fmt.Println("overtaken by a later holder")
+	case errors.Is(err, mysql.ErrNoRow):
+		fmt.Println("there is no such document")
+	default:
+		log.Print(err)
 	}
 }
 
 // Once a week, where names come and go.
 func ExamplePrune() {
-	n, err := mysql.Prune(context.Background(), pool())
+	ctx, db := context.Background(), pool()
+	defer db.Close()
+	n, err := mysql.Prune(ctx, db)
 	if err != nil {
 		log.Fatal(err)
 	}

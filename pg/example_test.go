@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"strings"
 	"time"
 
@@ -15,9 +16,86 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
+// Every job on the stock is one transaction, so it needs neither a Locker nor a fence.
+func ExampleWithTxLock() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer pool.Close()
+	if failure := pg.Migrate(ctx, pool); failure != nil { // once, at the start
+		log.Fatal(failure)
+	}
+
+	errSoldOut := errors.New("sold out")
+	err = pg.WithTxLock(ctx, pool, "stock/mug", func(tx pgx.Tx) error {
+		var units int
+		if failure := tx.QueryRow(ctx, "SELECT units FROM stock WHERE item = 'mug'").Scan(&units); failure != nil {
+			return failure
+		}
+		if units == 0 {
+			return errSoldOut
+		}
+		_, failure := tx.Exec(ctx, "UPDATE stock SET units = $1 WHERE item = 'mug'", units-1)
+		return failure
+	}, fencelock.Wait(5*time.Second))
+	switch {
+	case err == nil:
+		fmt.Println("sold")
+	case errors.Is(err, errSoldOut):
+		fmt.Println("sold out")
+	case errors.Is(err, fencelock.ErrHeld):
+		fmt.Println("busy, please try again")
+	case errors.Is(err, pg.ErrCommitUnknown):
+		fmt.Println("not known yet: read the data before you try again")
+	default:
+		log.Print(err)
+	}
+}
+
+// If some job on the data takes several transactions, all jobs hold a lock, and run each of their
+// transactions in WithFence.
+func ExampleWithFence() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer pool.Close()
+	locker, err := pg.NewLease(pool)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
+
+	const name = "invoices/7" // of the lock and of the fence
+	err = fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+		return pg.WithFence(ctx, pool, name, token, func(tx pgx.Tx) error {
+			_, failure := tx.Exec(ctx, "UPDATE invoices SET paid = total WHERE id = 7")
+			return failure
+		})
+	})
+	var lost *fencelock.LostError
+	switch {
+	case err == nil, errors.As(err, &lost) && lost.Finished:
+		fmt.Println("paid")
+	case errors.Is(err, fencelock.ErrStale):
+		fmt.Println("a later holder has taken over, and nothing was written")
+	case errors.Is(err, pg.ErrCommitUnknown):
+		fmt.Println("look at the invoice before you try again")
+	default:
+		log.Print(err)
+	}
+}
+
 func ExampleNewLease() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app?connect_timeout=5")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -42,20 +120,29 @@ func ExampleNewLease() {
 		}, fencelock.Wait(5*time.Second))
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("somebody else is at it")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
 // A worker that takes whichever job is free.
 func ExampleLocker_TryAny() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer pool.Close()
 	locker, err := pg.NewLease(pool)
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
+
 	lock, err := locker.TryAny(ctx, "job/1", "job/2", "job/3")
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("all of them are being worked on")
@@ -67,20 +154,26 @@ func ExampleLocker_TryAny() {
 	fmt.Println("working on", lock.Name())
 }
 
-// The holder claims, reads and writes in one transaction, which counts only if
-// no later holder has claimed meanwhile.
+// If another library begins the transaction, make Admit its first statement. Unlike WithFence,
+// NewFence sets no idle timeout; see docs/postgres.md#idle-transactions.
 func ExampleNewFence() {
 	ctx := context.Background()
-	// If a process hangs between Admit and the commit, the server ends its transaction. Otherwise it would block later holders.
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app?idle_in_transaction_session_timeout=10s")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer pool.Close()
 	locker, err := pg.NewLease(pool)
 	if err != nil {
 		log.Fatal(err)
 	}
-	const name = "account/7"
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		locker.Close(closing)
+	}()
+
+	const name = "invoices/7"
 	err = fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 			fence, err := pg.NewFence(tx)
@@ -90,51 +183,60 @@ func ExampleNewFence() {
 			if err := fence.Admit(ctx, name, token); err != nil {
 				return err
 			}
-			_, err = tx.Exec(ctx, "UPDATE accounts SET balance = balance + 10 WHERE id = 7")
+			_, err = tx.Exec(ctx, "UPDATE invoices SET total = total + 10 WHERE id = 7")
 			return err
 		})
 	})
 	if errors.Is(err, fencelock.ErrStale) {
 		fmt.Println("overtaken by a later holder; nothing was written")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
-// The row itself is the fence: one UPDATE checks and writes.
-// This suits only a write that depends on no earlier read.
+// The row itself is the fence: one UPDATE checks and writes. This suits only a write that depends
+// on no earlier read; see docs/sql.md#a-token-in-the-row.
 func ExampleStaleOrMissing() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer pool.Close()
 	var token fencelock.Token = 1764547200000000 // of the lock
 	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, "UPDATE accounts SET balance = 10, fence_token = $1 WHERE id = $2 AND fence_token <= $1", int64(token), 7)
-		if err != nil || tag.RowsAffected() == 1 {
-			return err
+		tag, failure := tx.Exec(ctx, "UPDATE documents SET title = 'Plan', fence_token = $1 WHERE id = $2 AND fence_token <= $1", token, 7)
+		if failure != nil || tag.RowsAffected() == 1 {
+			return failure
 		}
-		return pg.StaleOrMissing(ctx, tx, "account/7", token, "SELECT fence_token FROM accounts WHERE id = $1", 7)
+		return pg.StaleOrMissing(ctx, tx, "documents/7", token, "SELECT fence_token FROM documents WHERE id = $1", 7)
 	})
 	switch {
+	case err == nil:
+		fmt.Println("saved")
 	case errors.Is(err, fencelock.ErrStale):
 		fmt.Println("overtaken by a later holder")
 	case errors.Is(err, pg.ErrNoRow):
-		fmt.Println("there is no such account")
+		fmt.Println("there is no such document")
+	default:
+		log.Print(err)
 	}
 }
 
-// Lock and data in one transaction: no lease, no fence.
+// TxLock takes the lock of WithTxLock in a transaction that has already begun. It does not exclude
+// a lease, and sets no idle timeout; see docs/postgres.md#idle-transactions.
 func ExampleTxLock() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer pool.Close()
 	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		if _, err := pg.TxLock(ctx, tx, "stock"); err != nil {
+		if _, err := pg.TxLock(ctx, tx, "stock/mug"); err != nil {
 			return err
 		}
-		_, err := tx.Exec(ctx, "UPDATE stock SET left = left - 1")
+		_, err := tx.Exec(ctx, "UPDATE stock SET units = units + 10 WHERE item = 'mug'")
 		return err
 	})
 	if err != nil {
@@ -144,10 +246,11 @@ func ExampleTxLock() {
 
 func ExampleNewTokens() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer pool.Close()
 	tokens, err := pg.NewTokens(pool)
 	if err != nil {
 		log.Fatal(err)
@@ -161,10 +264,11 @@ func ExampleNewTokens() {
 
 func ExampleNewOptimisticTokens() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer pool.Close()
 	tokens, err := pg.NewOptimisticTokens(pool, fencelock.Prefix("billing/"))
 	if err != nil {
 		log.Fatal(err)
@@ -179,10 +283,11 @@ func ExampleNewOptimisticTokens() {
 // Once a week, where names come and go.
 func ExamplePrune() {
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, "postgres://localhost/app")
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer pool.Close()
 	n, err := pg.Prune(ctx, pool)
 	if err != nil {
 		log.Fatal(err)

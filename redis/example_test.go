@@ -10,6 +10,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -39,6 +40,11 @@ func TestExamples(t *testing.T) {
 	require.InDelta(t, 3600, server.Do("TTL", "{cart:7}:items"), 60)
 	require.Equal(t, "the replicas are behind, so the lock was released again\n", testlock.Printed(t, ExampleMinReplicas), "there are none")
 	require.Regexp(t, `^\d+\n$`, testlock.Printed(t, ExampleNewTokens))
+
+	server.Do("ACL", "SETUSER", "default", "-@scripting", "-set")
+	for i, example := range []func(){ExampleNew, ExampleFence, ExampleFence_Do, ExampleMinReplicas} {
+		assert.Contains(t, testlock.Logged(example), "NOPERM", "example %d hides the error", i)
+	}
 }
 
 func ExampleNew() {
@@ -61,6 +67,8 @@ func ExampleNew() {
 		}, fencelock.Wait(5*time.Second))
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("somebody else is working on it")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
@@ -107,6 +115,8 @@ func ExampleFence() {
 		}, fencelock.TTL(10*time.Second))
 	if errors.Is(jobErr, fencelock.ErrStale) {
 		fmt.Println("overtaken by a later holder; nothing was written")
+	} else if jobErr != nil {
+		log.Print(jobErr)
 	}
 }
 
@@ -123,6 +133,8 @@ func ExampleFence_Do() {
 		`return redis.call('DECRBY', KEYS[1], ARGV[1])`, []string{"{stock}:left"}, 3)
 	if errors.Is(err, fencelock.ErrStale) {
 		fmt.Println("refused")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
@@ -184,6 +196,8 @@ func ExampleMinReplicas() {
 	_, err = locker.TryAcquire(context.Background(), "invoices/2026-11")
 	if errors.Is(err, redis.ErrReplicas) {
 		fmt.Println("the replicas are behind, so the lock was released again")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 

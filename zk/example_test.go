@@ -11,6 +11,7 @@ import (
 	"time"
 
 	gozk "github.com/go-zookeeper/zk"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -41,6 +42,18 @@ func TestExamples(t *testing.T) {
 	require.Equal(t, "<nil>\n", testlock.Printed(t, ExampleClient))
 }
 
+func TestExamplesReportARefusal(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a server of its own")
+	}
+	servers = []string{testserver.StartZooKeeper(t).Addr()}
+	_, err := client(t, servers...).SetACL("/", gozk.WorldACL(gozk.PermRead), -1)
+	require.NoError(t, err)
+	for i, example := range []func(){ExampleNew, ExampleFence} {
+		assert.Contains(t, testlock.Logged(example), gozk.ErrNoAuth.Error(), "example %d hides the error", i)
+	}
+}
+
 func ExampleNew() {
 	locker, err := zk.New(servers, fencelock.TTL(10*time.Second)) // their addresses, such as zk1:2181
 	if err != nil {
@@ -59,6 +72,8 @@ func ExampleNew() {
 		}, fencelock.Wait(5*time.Second))
 	if errors.Is(err, fencelock.ErrHeld) {
 		fmt.Println("somebody else is working on it")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
@@ -114,6 +129,8 @@ func ExampleFence() {
 		})
 	if errors.Is(err, fencelock.ErrStale) {
 		fmt.Println("overtaken by a later holder; nothing was written")
+	} else if err != nil {
+		log.Print(err)
 	}
 }
 
