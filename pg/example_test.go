@@ -233,11 +233,11 @@ func ExampleTxLock() {
 	}
 	defer pool.Close()
 	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		if _, err := pg.TxLock(ctx, tx, "stock/mug"); err != nil {
-			return err
+		if _, failure := pg.TxLock(ctx, tx, "stock/mug"); failure != nil {
+			return failure
 		}
-		_, err := tx.Exec(ctx, "UPDATE stock SET units = units + 10 WHERE item = 'mug'")
-		return err
+		_, failure := tx.Exec(ctx, "UPDATE stock SET units = units + 10 WHERE item = 'mug'")
+		return failure
 	})
 	if err != nil {
 		log.Fatal(err)

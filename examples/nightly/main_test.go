@@ -96,8 +96,8 @@ func TestALateReplicaMarksNothing(t *testing.T) {
 		}, "the first renewal")
 		// An operator thinks that a hangs, and takes its lock away.
 		require.NoError(t, b.locker.Break(ctx, name, token))
-		ran, err := b.run(context.WithoutCancel(ctx), "2026-12-03", func(context.Context, fencelock.Token) (int64, error) { return 1, nil })
-		require.NoError(t, err)
+		ran, failure := b.run(context.WithoutCancel(ctx), "2026-12-03", func(context.Context, fencelock.Token) (int64, error) { return 1, nil })
+		require.NoError(t, failure)
 		require.True(t, ran)
 		return 1, nil // a goes on
 	})
