@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -134,21 +133,18 @@ func TestANightIsPaidOnceAfterAFault(t *testing.T) {
 	})
 }
 
-func TestANightIsPaidOnceIfTheClientRepeatsTheScript(t *testing.T) {
+func TestANightIsPaidOnceAfterALostAdmission(t *testing.T) {
 	t.Parallel()
 	server := testserver.StartRedis(t)
-	proxy := testserver.NewRedisProxy(t, server.Addr())
-	n, err := open("redis://" + proxy.Addr())
+	n, err := open("redis://" + server.Addr())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, n.close()) }()
-	hundred := func(context.Context, fencelock.Token) (int64, error) { return 100, nil }
-	_, err = n.run(t.Context(), "2026-12-01", hundred) // loads the script
+	const night = "2026-12-01"
+	ran, err := n.run(t.Context(), night, func(context.Context, fencelock.Token) (int64, error) {
+		server.Do("MSET", done, night, paid, "100") // as an earlier holder can after a failover
+		return 100, nil
+	})
 	require.NoError(t, err)
-
-	cut := proxy.CutReply(func(request []string) bool { return slices.Contains(request, paid) })
-	ran, err := n.run(t.Context(), "2026-12-02", hundred)
-	cut.Wait()
-	require.NoError(t, err)
-	require.True(t, ran)
-	require.Equal(t, "200", server.Do("GET", paid))
+	require.Equal(t, "100", server.Do("GET", paid))
+	require.False(t, ran)
 }

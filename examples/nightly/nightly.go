@@ -37,14 +37,13 @@ const (
 	paid = "{nightly}:paid" // the sum of all nights
 )
 
-// pay checks the night again, because go-redis repeats a request whose reply was lost. INCRBY comes
-// first because it can fail, and Redis does not roll a script back.
+// pay checks the night again, in case a failover has lost our admission and an earlier holder has
+// paid since. INCRBY comes first because it can fail, and Redis does not roll a script back.
 const pay = `
 	local done, paid, night, amount = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
-	if (redis.call('GET', done) or '') < night then
-		redis.call('INCRBY', paid, amount)
-		redis.call('SET', done, night)
-	end
+	if (redis.call('GET', done) or '') >= night then return 0 end
+	redis.call('INCRBY', paid, amount)
+	redis.call('SET', done, night)
 	return 1`
 
 // job computes what is to be paid, and writes nothing. Its ctx ends if the lock is lost.
@@ -67,8 +66,8 @@ func (n nightly) run(ctx context.Context, night string, compute job) (bool, erro
 		if err != nil {
 			return err
 		}
-		_, err = n.fence.Do(ctx, name, token, pay, []string{done, paid}, night, amount)
-		ran = err == nil
+		reply, err := n.fence.Do(ctx, name, token, pay, []string{done, paid}, night, amount)
+		ran = reply == int64(1)
 		return err
 	})
 	return ran, result
