@@ -2,12 +2,13 @@ package migrating
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"testing"
 	"time"
 
 	gozk "github.com/go-zookeeper/zk"
-	"github.com/jackc/pgx/v5/pgxpool"
+	_ "github.com/jackc/pgx/v5/stdlib"
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -176,7 +177,7 @@ func TestZooKeeper(t *testing.T) {
 
 func TestPostgres(t *testing.T) {
 	t.Parallel()
-	pool, err := pgxpool.New(t.Context(), testserver.SharedPostgres(t).NewDatabase(t).URL())
+	pool, err := sql.Open("pgx", testserver.SharedPostgres(t).NewDatabase(t).URL())
 	require.NoError(t, err)
 	defer pool.Close()
 	ran := false

@@ -2,18 +2,17 @@ package migrating
 
 import (
 	"context"
-
-	"github.com/jackc/pgx/v5/pgxpool"
+	"database/sql"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/pg"
+	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
-func pglockNew(ctx context.Context, pool *pgxpool.Pool, report func(context.Context, fencelock.Token) error) error {
-	if err := pg.Migrate(ctx, pool); err != nil { // once, with your other migrations
+func pglockNew(ctx context.Context, db *sql.DB, report func(context.Context, fencelock.Token) error) error {
+	if err := pgsql.Migrate(ctx, db); err != nil { // once, with your other migrations
 		return err
 	}
-	locker, err := pg.NewLease(pool)
+	locker, err := pgsql.NewLease(db)
 	if err != nil {
 		return err
 	}
