@@ -252,3 +252,22 @@ func TestTheFenceRefusesBadArgumentsBeforeItSends(t *testing.T) {
 	}
 	require.Len(t, client.commands(), 1)
 }
+
+// The server compares the fields of an _id in order, and a map has a new order each time.
+func TestAnIDWithoutAFixedOrderIsRefused(t *testing.T) {
+	type wrapped struct{ Key bson.M }
+	key := bson.M{"shop": 1, "number": 2}
+	c := newCollection(t, shared(t))
+	for _, id := range []any{
+		key, &key, map[string]int{"shop": 1, "number": 2},
+		bson.M{"key": key}, bson.D{{Key: "key", Value: key}}, wrapped{key},
+	} {
+		_, err := LoadOrInsert(t.Context(), c, id, 33, invoice{}, new(invoice))
+		require.ErrorContains(t, err, "use a bson.D or a struct", "%#v", id)
+		_, err = Load(t.Context(), c, id, 33, new(invoice))
+		require.ErrorContains(t, err, "use a bson.D or a struct", "%#v", id)
+	}
+	for _, id := range []any{bson.M{"shop": 1}, wrapped{}, time.Now(), []byte("n")} {
+		admit(t, c, id, 33)
+	}
+}
