@@ -127,7 +127,7 @@ func (c TxLockCall) Run(ctx context.Context) error {
 
 	for pauses := newBackoff(); ; {
 		again, err := w.takeTurn(attempts)
-		if w.called || err != nil && attempts.Err() == nil {
+		if w.called || err != nil && !hasEnded(attempts) {
 			return err
 		}
 		if !again || pauses.Sleep(attempts) != nil || w.isOver() {
@@ -204,6 +204,14 @@ func (w *txWait) outwaitLease(ctx context.Context, until time.Time) error {
 		}
 	}
 	return nil
+}
+
+// hasEnded waits for ctx if its deadline has passed, because a dialer may notice that first.
+func hasEnded(ctx context.Context) bool {
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		<-ctx.Done()
+	}
+	return ctx.Err() != nil
 }
 
 func (w *txWait) isOver() bool { return !w.end.IsZero() && !time.Now().Before(w.end) }

@@ -44,7 +44,7 @@ type Dialect struct {
 	LockTable string   // has a %s for the table; the lock lasts as long as the transaction or longer
 	Unlock    string   // ends it in that transaction
 	Tables    []string // that WithTxLock writes to for every name
-	Sleep     string   // takes 2.5 s
+	Sleep     string   // has a %d for the seconds
 	Postpone  string   // moves the end of all leases, as a clock does that is set back by an hour
 }
 
@@ -55,7 +55,7 @@ var (
 		LockTable: "LOCK TABLE %s",
 		Unlock:    "SELECT 1",
 		Tables:    []string{"fencelock_locks"},
-		Sleep:     "SELECT pg_sleep(2.5)",
+		Sleep:     "SELECT pg_sleep(%d)",
 		Postpone:  "UPDATE fencelock_locks SET expires_at = expires_at + interval '1 hour'",
 	}
 	MySQL = Dialect{
@@ -63,7 +63,7 @@ var (
 		LockTable: "LOCK TABLES %s WRITE",
 		Unlock:    "UNLOCK TABLES",
 		Tables:    []string{"fencelock_locks", "fencelock_rows"},
-		Sleep:     "DO SLEEP(2.5)",
+		Sleep:     "DO SLEEP(%d)",
 		Postpone:  "UPDATE fencelock_locks SET expires_at = expires_at + 3600000000",
 	}
 )

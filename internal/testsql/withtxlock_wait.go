@@ -215,9 +215,13 @@ func (t txTest) waitDoesNotLimitFunction() {
 	require.NoError(t, t.newPool().Transact(t.ctx(), func(tx ClientTx) error {
 		require.NoError(t, increment(tx))
 		for _, name := range []string{"new", "leased"} {
-			all.Go(func() { assert.NoError(t, t.pool.WithTxLock(t.ctx(), name, increment, fencelock.Wait(2*time.Second))) })
+			all.Go(func() { assert.NoError(t, t.pool.WithTxLock(t.ctx(), name, increment, fencelock.Wait(0))) })
 		}
-		return tx.Exec(t.Sleep)
+		seconds := 6 // outlasts the whole limit of Wait(0)
+		if testing.Short() {
+			seconds = 2 // outlasts only that of its statements
+		}
+		return tx.Exec(fmt.Sprintf(t.Sleep, seconds))
 	}))
 }
 
