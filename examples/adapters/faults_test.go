@@ -150,3 +150,25 @@ func TestUnlockGivesUpOnAServerThatHangs(t *testing.T) {
 		require.Empty(t, server.Held(), "the releases have gone on in the background")
 	})
 }
+
+func TestTusdStopsAnUploadWhoseLockIsLostWhileTheServerHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := open(t, server)
+		defer locker.Close(t.Context())
+		upload := &tusLock{locker: locker, id: "upload"}
+		requests := make(chan struct{}, 2)
+		require.NoError(t, upload.Lock(t.Context(), func() { requests <- struct{}{} }))
+
+		server.Pause()
+		<-upload.lock.Lost()
+		synctest.Wait()
+		assert.Len(t, requests, 1, "at the loss")
+
+		server.Resume()
+		server.Steal("upload/want", time.Hour)
+		time.Sleep(time.Minute)
+		assert.Len(t, requests, 1, "tusd is asked only once")
+		assert.ErrorIs(t, upload.Unlock(), fencelock.ErrLost)
+	})
+}

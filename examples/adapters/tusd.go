@@ -44,17 +44,27 @@ func (l *tusLock) Lock(ctx context.Context, requestUnlock func()) error {
 
 // watch calls requestUnlock when somebody else wants the upload, or when the lock is lost.
 func (l *tusLock) watch(ctx context.Context, requestUnlock func()) {
+	wanted := make(chan struct{})
+	go l.poll(ctx, wanted) // Status can hang in the very outage that costs us the lock
+	select {
+	case <-ctx.Done():
+	case <-l.lock.Lost():
+		requestUnlock()
+	case <-wanted:
+		requestUnlock()
+	}
+}
+
+// poll closes wanted when somebody else waits for the upload.
+func (l *tusLock) poll(ctx context.Context, wanted chan<- struct{}) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-l.lock.Lost():
-			requestUnlock()
-			return
 		case <-time.After(time.Second):
 		}
 		if status, err := l.locker.Status(ctx, l.id+"/want"); err == nil && status.Held {
-			requestUnlock()
+			close(wanted)
 			return
 		}
 	}
