@@ -17,9 +17,13 @@ import (
 
 // runOnLeader runs task at each interval while this process leads, until ctx ends. It returns an
 // error if the election fails, for example because the lock server is down at the start.
+//
+// A running task is not stopped if the leadership is lost, and it gets no token.
 func runOnLeader(ctx context.Context, locker fencelock.Locker, interval time.Duration, task gocron.Task) error {
 	election := elect.New(locker, "scheduler")
-	s, err := gocron.NewScheduler(gocron.WithDistributedElector(gocronlock.Elector(election)))
+	// Shutdown waits for a running job only until the stop timeout, which is 10 s by default. Set it
+	// above your longest job, or the next leader can begin while that job is still running.
+	s, err := gocron.NewScheduler(gocron.WithDistributedElector(gocronlock.Elector(election)), gocron.WithStopTimeout(time.Hour))
 	if err != nil {
 		return err
 	}

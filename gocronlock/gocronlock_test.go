@@ -248,7 +248,7 @@ func TestTheExampleOutlivesFaultsAndLeadsUntilItsJobHasEnded(t *testing.T) {
 				server.Expire("scheduler")
 			default:
 				cancel()
-				time.Sleep(time.Second)
+				time.Sleep(30 * time.Second) // longer than gocron waits by default
 				led.Store(len(server.Held()) == 1)
 			}
 			return nil
