@@ -52,6 +52,9 @@ type job func(ctx context.Context, token fencelock.Token) (amount int64, err err
 // run waits until a night, such as 2026-12-01, is paid, and reports whether this replica has paid
 // it. If a replica fails or dies, the next one that is waiting takes its place. That is why run
 // does not use Wait(0). After an error, the night may have been paid; it is safe to call run again.
+//
+// Only the last night is recorded, so all nights before it count as paid. Repeat a night that has
+// failed before any replica runs the next one.
 func (n nightly) run(ctx context.Context, night string, compute job) (bool, error) {
 	ran := false
 	result := fencelock.WithLock(ctx, n.locker, name, func(ctx context.Context, token fencelock.Token) error {
