@@ -29,13 +29,9 @@ type lockStep struct {
 func newLockStep(ctx context.Context, g guardedTx, key string, a sqlkit.TxAttempt) lockStep {
 	s := lockStep{guardedTx: g, attempt: a}
 	s.values = values{key: sqlkit.KeyOf(key), name: key, queueID: sqllease.TxQueueID, n: 1}
-	deadline, hasDeadline := ctx.Deadline()
-	if hasDeadline {
-		s.attempt.Limit = min(a.Limit, time.Until(deadline))
-	}
-	switch {
+	switch deadline, hasDeadline := ctx.Deadline(); {
 	case a.Try || g.options.Given(option.Wait):
-		s.limits = lockWaitSettings(s.attempt.Limit)
+		s.limits = lockWaitSettings(a.Limit)
 		s.settings = slices.Concat(s.settings, s.limits)
 	case hasDeadline:
 		s.settings = slices.Concat(s.settings, lockWaitSettings(time.Until(deadline)))

@@ -100,3 +100,19 @@ func TestWithTxLockSaysThatALostCommitIsUnknown(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrCommitUnknown)
 	require.ErrorContains(t, err, "pg.WithTxLock")
 }
+
+// The server ignores a cancel request that overtakes its statement, and lib/pq then waits for the
+// statement's reply.
+func TestTheDeadlineEndsTheServersWaitEvenIfTheCancelRequestIsLost(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	pool := connect(t, db.URL(), noCancel)
+	require.NoError(t, pg.WithTxLock(long(t), pool, "x", noWork)) // opens the connection
+	_, err := pg.TxLock(long(t), begin(t, connect(t, db.URL())), "x")
+	require.NoError(t, err)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	require.ErrorIs(t, pg.WithTxLock(ctx, pool, "x", noWork), context.DeadlineExceeded)
+	eventually(t, func() bool { return len(db.Strings(testsql.Postgres.Waiters)) == 0 }, "the session stops waiting")
+}

@@ -178,8 +178,12 @@ func (w *txWait) newAttempt(ctx context.Context, turn *Turn, try bool) TxAttempt
 		limit = tryBlockLimit
 	}
 	if !w.end.IsZero() {
-		limit = min(limit, max(time.Until(w.end), time.Millisecond))
+		limit = min(limit, time.Until(w.end))
 	}
+	if deadline, ok := ctx.Deadline(); ok { // the server may not learn that the client has given up
+		limit = min(limit, time.Until(deadline))
+	}
+	limit = max(limit, time.Millisecond)
 	return TxAttempt{Try: try, Limit: limit, Turn: turn, Locked: func() error {
 		if w.expiry != nil && !w.expiry.Stop() {
 			<-ctx.Done() // the timer is about to cancel it

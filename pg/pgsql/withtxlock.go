@@ -26,9 +26,11 @@ import (
 // that fn reads, pass [Isolation] with sql.LevelReadCommitted.
 //
 // It waits until ctx ends, or as long as fencelock.Wait says. With lib/pq, neither ends the wait
-// for a server that does not answer at all. It is the same lock as
-// [github.com/fencelock/fencelock/pg.WithTxLock], whose sections on waiting and on other locks also
-// hold here.
+// for a server that does not answer at all. The server can also miss that driver's cancel request.
+// A cancelled call then returns at its deadline, or after up to 50 seconds.
+//
+// It is the same lock as [github.com/fencelock/fencelock/pg.WithTxLock], whose sections on waiting
+// and on other locks also hold here.
 //
 // The options are [Isolation], [IdleTimeout], [Schema], [TablePrefix], fencelock.Prefix and
 // fencelock.Wait.
