@@ -67,6 +67,9 @@ func (t txTest) slowHolder() {
 			all.Go(func() { assert.NoError(t, t.pool.WithTxLock(t.Context(), t.name, increment)) })
 		}
 		t.awaitWaiters(2)
+		// MySQL lists a statement before it has entered the row's queue, so the two get a head start.
+		tookMore := func() bool { return t.pool.InUse() > 2 }
+		assert.Never(t, tookMore, 2*time.Second, 100*time.Millisecond)
 		later := t.newPool()
 		all.Go(func() {
 			assert.NoError(t, later.Transact(t.Context(), afterTxLock(t.name, func(tx ClientTx) error {
@@ -75,7 +78,7 @@ func (t txTest) slowHolder() {
 				return err
 			})))
 		})
-		assert.Never(t, func() bool { return t.pool.InUse() > 2 }, 11*time.Second, 100*time.Millisecond)
+		assert.Never(t, tookMore, 9*time.Second, 100*time.Millisecond)
 	})
 }
 
