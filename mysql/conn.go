@@ -402,13 +402,23 @@ const markerPrefix = "fencelock-session-"
 func (d *sessions) kill(ctx context.Context, marker, lockName string) (found bool, err error) {
 	find := fmt.Sprintf("SELECT CASE WHEN IS_USED_LOCK('%s') = IS_USED_LOCK('%s') THEN IS_USED_LOCK('%s') END LIMIT 1", marker, lockName, marker)
 	pauses := backoff.Backoff{Min: time.Millisecond, Max: 100 * time.Millisecond}
+	var denied error
 	for {
 		var thread sql.NullInt64
 		if err := d.pool.row(ctx, find, &thread); err != nil || !thread.Valid {
 			return found, err
 		}
 		found = true
-		if _, err := d.pool.exec(ctx, fmt.Sprintf("KILL CONNECTION %d", thread.Int64)); err != nil && number(err) != errNoThread {
+		if denied != nil {
+			return found, denied
+		}
+		_, err = d.pool.exec(ctx, fmt.Sprintf("KILL CONNECTION %d", thread.Int64))
+		switch {
+		case number(err) == errKillDenied:
+			// MariaDB can say this of a session of the same user that is just ending. So it is a
+			// failure only if we find the session again.
+			denied = err
+		case err != nil && number(err) != errNoThread:
 			return found, err
 		}
 		if err = pauses.Sleep(ctx); err != nil {

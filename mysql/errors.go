@@ -22,6 +22,7 @@ const (
 	errShutdown      = 1053
 	errNoColumn      = 1054
 	errNoThread      = 1094
+	errKillDenied    = 1095
 	errTableDenied   = 1142
 	errColumnDenied  = 1143
 	errNoTable       = 1146
