@@ -145,13 +145,22 @@ func withTxLockOperation(opts ...fencelock.Option) func(*trial) {
 		}
 		calls := 0
 		var err error
+		var timedOut bool
 		t.failing(func() {
-			err = mysql.WithTxLock(briefly(t), t.db, t.name, func(*sql.Tx) error {
+			ctx := briefly(t)
+			err = mysql.WithTxLock(ctx, t.db, t.name, func(*sql.Tx) error {
 				calls++
-				require.ErrorIs(t, mysql.WithTxLock(long(t), t.healthy, t.name, nothing, fencelock.Wait(0)), fencelock.ErrHeld)
+				rivalErr := mysql.WithTxLock(long(t), t.healthy, t.name, nothing, fencelock.Wait(0))
+				// On a busy machine ctx may end first. Then database/sql rolls back, which frees the lock.
+				if timedOut = ctx.Err() != nil; !timedOut {
+					require.ErrorIs(t, rivalErr, fencelock.ErrHeld)
+				}
 				return nil
 			}, opts...)
 		})
+		if timedOut {
+			require.Error(t, err, "a transaction that has lost its lock must not commit")
+		}
 		require.NotErrorIs(t, err, fencelock.ErrHeld)
 		require.True(t, calls == 1 || calls == 0 && err != nil, "%d calls, and the error %v", calls, err)
 		if err == nil && t.last > 0 {
