@@ -25,6 +25,9 @@ import (
 // have been committed; WithFence has the details. The server ends a transaction that is idle for
 // 10 seconds; see [IdleTimeout].
 //
+// If ctx ends while fn runs, database/sql rolls back and frees the lock without waiting for fn.
+// Later statements on tx fail, but nothing protects what fn does outside the transaction.
+//
 // The default of [Isolation] is READ COMMITTED. Under REPEATABLE READ, a function that reads and
 // then locks a second name with [TxLock] would not see what the last holder of that name has
 // committed, and would overwrite it.

@@ -21,6 +21,9 @@ import (
 // or fn has committed tx itself. The server ends a transaction that is idle for 10 seconds; see
 // [IdleTimeout].
 //
+// If ctx ends while fn runs, database/sql rolls back and frees the lock without waiting for fn.
+// Later statements on tx fail, but nothing protects what fn does outside the transaction.
+//
 // The isolation level is the database's default. Above READ COMMITTED, a waiter has to start again
 // after each commit of another holder, so it can starve on a busy name. If the lock protects all
 // that fn reads, pass [Isolation] with sql.LevelReadCommitted.
