@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -273,4 +275,20 @@ func TestProxyHealsWhileAChildProcessHasItsSocket(t *testing.T) {
 	c := dial(t, p.Addr())
 	write(t, c, "again")
 	expect(t, c, "again")
+}
+
+func TestProxyEndsAConnectionWhileAChildProcessHasItsSocket(t *testing.T) {
+	t.Parallel()
+	p := NewProxy(t, echoServer(t))
+	client := dial(t, p.Addr())
+	write(t, client, "a")
+	expect(t, client, "a")
+	p.mu.Lock()
+	conn := slices.Collect(maps.Keys(p.conns))[0]
+	p.mu.Unlock()
+	socket, err := conn.ends[0].(*net.TCPConn).File()
+	require.NoError(t, err)
+	defer func() { _ = socket.Close() }()
+	p.Cut()
+	ended(t, client)
 }

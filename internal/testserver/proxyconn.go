@@ -41,6 +41,9 @@ func (c *proxyConn) close() {
 	c.ended = true
 	close(c.done)
 	for _, end := range c.ends {
+		// Close alone sends no FIN while a child process that is being started has a copy of the
+		// socket, and a pool would take the connection for a healthy one.
+		closeWrite(end)
 		end.Close()
 	}
 }
