@@ -13,7 +13,7 @@
 // Add each release to harness.Releases. If it has a new format, also write its fixtures. That needs
 // pg_dump and mariadb-dump:
 //
-//	go test ./internal/compat -run TestWriteFixtures/format5 -write
-//	go test ./internal/compat -run TestRecords/.*/format5/Write -write
-//	go -C s3 test ./internal/compat -run TestRecords/format5/Write -write
+//	go test ./internal/compat -run TestWriteFixtures/format6 -write
+//	go test ./internal/compat -run TestRecords/.*/format6/Write -write
+//	go -C s3 test ./internal/compat -run TestRecords/format6/Write -write
 package compat
