@@ -134,9 +134,11 @@ func serviceGoals() []goal {
 		{"service", "fencelock/mongo", bestPeer, locks, 0.70, 0},
 		{"service", "fencelock/pg.TxLock", xactByHand, locks, 0, 0},
 		{"service", "fencelock/pg.TxLock", pgTableName, locks, 0, 0},
-		{"service", "fencelock/pg.WithTxLock", pgTableName, locks, 1.1, 0},
-		{"service", "fencelock/pgsql.WithTxLock", pgTableName, locks, 1, 0},
-		{"service", "fencelock/mysql.WithTxLock", mysqlTableName, locks, 0.7, 0},
+		{"service", "fencelock/pg.WithTxLock", pgTableName, locks, 1.25, 0},
+		{"service", "fencelock/pg.WithTxLock", xactByHand, locks, 0.8, 0},
+		{"service", "fencelock/pgsql.WithTxLock", pgTableName, locks, 0.75, 0},
+		{"service", "fencelock/pgsql.WithTxLock", xactByHand, locks, 0, 0},
+		{"service", "fencelock/mysql.WithTxLock", mysqlTableName, locks, 0.5, 0},
 		{"service", "fencelock/pgsql.TxLock" + withSchema, pgTableName, locks, 1, 0},
 		{"service", "fencelock/mysql.TxLock", mysqlTableName, locks, 1, 0},
 	}
@@ -164,6 +166,10 @@ func podsGoals() (all []goal) {
 			goal{"pods", "fencelock/" + who, peerOf(who), longest, 0, 0})
 	}
 	return append(all,
+		goal{"pods", "fencelock/pg.WithTxLock", xactByHand, locks, 0, 0},
+		goal{"pods", "fencelock/pg.WithTxLock", xactByHand, longest, 0, 0},
+		goal{"pods", "fencelock/pgsql.WithTxLock", xactByHand, locks, 0, 0},
+		goal{"pods", "fencelock/pgsql.WithTxLock", xactByHand, longest, 0, 0},
 		goal{"pods", "fencelock/pg.TxLock", xactByHand, locks, 0, 0},
 		goal{"pods", "fencelock/pg.TxLock", xactByHand, longest, 0, 0})
 }
