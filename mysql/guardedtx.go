@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
@@ -20,7 +19,7 @@ import (
 type guardedTx struct {
 	function string // such as "WithFence"
 	db       *sql.DB
-	name     string
+	subject  string // the name or the names, for errors
 	fn       func(*sql.Tx) error
 	options  option.Set
 	tables   tables
@@ -38,16 +37,13 @@ type firstStep interface {
 }
 
 func newGuardedTx(
-	function string, db *sql.DB, name string, fn func(*sql.Tx) error, opts []fencelock.Option, use option.Use, own ...option.Key,
+	function string, db *sql.DB, subject string, fn func(*sql.Tx) error, opts []fencelock.Option, use option.Use, own ...option.Key,
 ) (guardedTx, error) {
 	names, set, err := only(function, opts, use, append(own, isolationKey, idleKey)...)
 	if err != nil {
 		return guardedTx{}, err
 	}
-	if err = lease.CheckName(name); err != nil {
-		return guardedTx{}, err
-	}
-	g := guardedTx{function: function, db: db, name: name, fn: fn, options: set, tables: names}
+	g := guardedTx{function: function, db: db, subject: subject, fn: fn, options: set, tables: names}
 	g.level, _ = set.Own(isolationKey).(sql.IsolationLevel)
 	idle, given := set.Own(idleKey).(time.Duration)
 	if !given {
@@ -143,13 +139,17 @@ func (g guardedTx) run(ctx context.Context, first firstStep) (called bool, err e
 	}
 	committing = true
 	answered, err := c.end(ctx, tx.Commit, nil)
-	switch {
-	case err == nil:
+	if err == nil {
 		return true, nil
-	case answered && notCommitted(err):
+	}
+	rolledBack := answered && notCommitted(err)
+	if ctx.Err() == nil && saysConnectionEnded(err) {
+		err = sqlkit.ExplainBrokenTx(err)
+	}
+	if rolledBack {
 		return true, g.wrap(failure(ctx, err))
 	}
-	return true, fmt.Errorf("%w: mysql.%s %q: %w", ErrCommitUnknown, g.function, g.name, err)
+	return true, fmt.Errorf("%w: mysql.%s %q: %w", ErrCommitUnknown, g.function, g.subject, err)
 }
 
 // checkOpen returns nil if the transaction can be committed after fn has returned fnErr.
@@ -170,8 +170,7 @@ func (g guardedTx) checkOpen(ctx context.Context, tx *sql.Tx, fnErr error) error
 	case number(err) == errNoSavepoint || errors.Is(err, sql.ErrTxDone):
 		return errors.Join(fnErr, ErrTxEnded)
 	case ctx.Err() == nil && connectionBroken(err) && (fnErr == nil || saysConnectionEnded(fnErr)):
-		return g.wrap(fmt.Errorf("the connection has ended; if the function pauses for long, raise the option IdleTimeout: %w",
-			cmp.Or(fnErr, err)))
+		return g.wrap(sqlkit.ExplainBrokenTx(cmp.Or(fnErr, err)))
 	case fnErr != nil || err == nil:
 		return fnErr
 	}
@@ -179,7 +178,7 @@ func (g guardedTx) checkOpen(ctx context.Context, tx *sql.Tx, fnErr error) error
 }
 
 func (g guardedTx) wrap(err error) error {
-	return fmt.Errorf("fencelock: mysql.%s %q: %w", g.function, g.name, err)
+	return fmt.Errorf("fencelock: mysql.%s %q: %w", g.function, g.subject, err)
 }
 
 // notCommitted reports whether an error of sql.Tx.Commit proves that the COMMIT was not sent, or that

@@ -20,8 +20,10 @@
 // [WithFence] runs a transaction unless the fence has admitted a later holder, and [NewFence] makes
 // the same check in a transaction of yours.
 //
-// If every job on your data is one transaction, use [WithTxLock], which needs neither a Locker nor
-// a fence. [TxLock] takes the same lock in a transaction that somebody else has begun.
+// Use [WithTxLock] if every job on the data does all of its reading and writing in one transaction,
+// and calls no other service. Otherwise use fencelock.WithLock and [WithFence] for all of those
+// jobs. [WithTxLocks] takes several names, and [TxLock] takes the same lock in a transaction that
+// somebody else has begun.
 //
 // # Tokens
 //

@@ -31,8 +31,16 @@ type TxToken int64
 //	...
 //	err = fence.Admit(ctx, name, fencelock.Token(token)) // the fence of tx
 //
-// Prefer [WithTxLock]. TxLock is for a transaction that somebody else begins, and for a second name
-// that nobody leases. It does not exclude a lease, and each of its waiters takes a connection.
+// Prefer [WithTxLock] or [WithTxLocks]. TxLock is for a transaction that somebody else begins, and
+// for a name that you only learn inside the transaction. It does not exclude a lease. Lock several
+// names in the order of slices.Sort, as WithTxLocks does, or two transactions can deadlock.
+//
+// It sets no idle timeout, so outside WithTxLock a paused holder blocks the others unless the
+// server has one. Each waiter occupies a connection. Many waiters fill the pool, and leases that
+// are renewed through it then expire. If their process freezes, each of its waiters gets the lock
+// in turn, and keeps it for one idle timeout. The session of a cancelled waiter stays until
+// innodb_lock_wait_timeout has passed, so behind a slow holder such sessions can fill
+// max_connections.
 //
 // Read nothing before the last TxLock, unless the level is READ COMMITTED. Under REPEATABLE READ,
 // which is the default, all reads of a transaction show the data as it was at the first read.

@@ -70,6 +70,12 @@ func IdleTimeout(d time.Duration) fencelock.Option {
 // returns ErrTxEnded. It rolls back what fn wrote after the last such statement, because the fence
 // does not protect that.
 //
+// A nested call is a second transaction, which commits by itself. So under fencelock.WithLocks,
+// make one call for the first name. In fn, admit every other name with [NewFence], in byte order
+// and before you read. NewFence inherits no option, so give it the same fencelock.Prefix and
+// tables. With three names or more, pass [Isolation] with sql.LevelReadCommitted, or Admit can fail
+// with [ErrReadBefore].
+//
 // The transactions of one name run one at a time, so do not nest calls for the same name. Of the
 // concurrent calls with one name and token, two take a connection and the others wait in the
 // process. Whenever none has ended for 10 seconds, one more takes a connection. So the Locker still
@@ -86,6 +92,9 @@ func WithFence(ctx context.Context, db *sql.DB, name string, t fencelock.Token, 
 	if err != nil {
 		return err
 	}
+	if err = option.CheckName(name); err != nil {
+		return err
+	}
 	if err = sqlkit.CheckToken(name, t); err != nil {
 		return err
 	}
@@ -94,12 +103,13 @@ func WithFence(ctx context.Context, db *sql.DB, name string, t fencelock.Token, 
 		return g.wrap(err)
 	}
 	defer turn.Leave()
-	return g.runOnPrimary(ctx, admitStep{g, t, turn})
+	return g.runOnPrimary(ctx, admitStep{g, name, t, turn})
 }
 
 // admitStep is the first step of WithFence: it admits the token.
 type admitStep struct {
 	guardedTx
+	name  string
 	token fencelock.Token
 	turn  *sqlkit.Turn
 }

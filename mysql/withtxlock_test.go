@@ -16,17 +16,24 @@ import (
 	"github.com/fencelock/fencelock/mysql"
 )
 
+var txPackage = testsql.SQLPackage[*mysql.Locker, mysql.TxToken]{
+	Driver: "mysql", WithTxLock: mysql.WithTxLock, WithTxLocks: mysql.WithTxLocks,
+	WithFence: mysql.WithFence, TxLock: mysql.TxLock, NewLease: mysql.NewLease,
+}
+
+func init() { testsql.RegisterTxWorker(mysql.IdleTimeout, txPackage.CallOnNewPool) }
+
 func TestWithTxLock(t *testing.T) {
 	t.Parallel()
 	testsql.RunWithTxLock(t, testsql.TxLocks{
-		Dialect:     testsql.MySQL,
-		NewDatabase: func(t *testing.T) testsql.Server { return database(t) },
-		Open: testsql.SQLPackage[*mysql.Locker, mysql.TxToken]{
-			Driver: "mysql", WithTxLock: mysql.WithTxLock, WithFence: mysql.WithFence, TxLock: mysql.TxLock, NewLease: mysql.NewLease,
-		}.Open,
+		Dialect:        testsql.MySQL,
+		NewDatabase:    func(t *testing.T) testsql.Server { return database(t) },
+		Open:           txPackage.Open,
 		NewSessions:    func(t *testing.T, dsn string) fencelock.Breaker { return open(t, mysql.NewRow, dial(t, dsn)) },
 		IdleTimeout:    mysql.IdleTimeout,
 		RepeatableRead: mysql.Isolation(sql.LevelRepeatableRead),
+
+		RoundTripsPerName: 2,
 	})
 }
 

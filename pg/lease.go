@@ -16,6 +16,16 @@ import (
 // it until the Locker is idle. Behind a pooler such as PgBouncer in transaction mode there are no
 // notifications, and these processes ask for the lock at intervals of up to 50 ms.
 //
+// After a while, a process in the queue sends about 27 statements a second, or 5 if the server
+// notifies it. Further processes wait outside the queue, in no order, and send about 5. A waiter
+// near the front polls more often just after the queue has moved. To poll less, set a
+// fencelock.Backoff whose minimum is above 50 ms. Such a waiter can miss its turn.
+//
+// A free lock is reserved for the first waiter for 100 ms. If the first waiter is dead or slow,
+// another process takes the lock. Each further dead waiter adds 5 ms, so a whole queue of them
+// leaves the lock unused for less than a second. After the first 100 ms, a newcomer can take the
+// lock ahead of the queue.
+//
 // If the server crashes or fails over right after a release, the lock may count as held until its TTL has passed. If the
 // server's clock is set back, the lease of a dead holder ends one TTL after somebody first asks for it. A connection
 // that answers "read-only" is closed, so that the pool moves on to the new primary.

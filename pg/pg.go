@@ -15,8 +15,10 @@
 //   - [NewAdvisory]: pg_advisory_lock, on a separate connection for each lock. Only these locks can be shared.
 //   - [NewRow]: a locked row, in a transaction that stays open on a separate connection.
 //
-// If every job on your data is one transaction, use [WithTxLock], which needs no Locker. [TxLock]
-// takes the same lock in a transaction that somebody else has begun.
+// Use [WithTxLock] if every job on the data does all of its reading and writing in one transaction,
+// and calls no other service. Otherwise use fencelock.WithLock and [WithFence] for all of those
+// jobs. [WithTxLocks] takes several names, and [TxLock] takes the same lock in a transaction that
+// somebody else has begun.
 //
 // # Tokens
 //

@@ -20,8 +20,14 @@ type TxToken int64
 // connection and ends tx. With fencelock.Wait(0) it makes one attempt. If somebody else has the lock, the error matches
 // fencelock.ErrHeld and tx can go on.
 //
-// Prefer [WithTxLock]. TxLock is for a transaction that somebody else begins, and for a second name
-// that nobody leases. It does not exclude a lease, and each of its waiters takes a connection.
+// Prefer [WithTxLock] or [WithTxLocks]. TxLock is for a transaction that somebody else begins, and
+// for a name that you only learn inside the transaction. It does not exclude a lease. Lock several
+// names in the order of slices.Sort, as WithTxLocks does, or two transactions can deadlock.
+//
+// It sets no idle timeout, so outside WithTxLock a paused holder blocks the others unless the
+// server has one. Each waiter occupies a connection. Many waiters fill the pool, and leases that
+// are renewed through it then expire. If their process freezes, each of its waiters gets the lock
+// in turn, and keeps it for one idle timeout.
 //
 // The wait is an ordinary statement of tx. So your lock_timeout and statement_timeout also end it, and CREATE INDEX
 // CONCURRENTLY waits for it.

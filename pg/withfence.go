@@ -48,6 +48,11 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // The fence costs no round trip: it travels with BEGIN and COMMIT. It costs one if the call has
 // taken half of the IdleTimeout, or if that is zero, and one after each rollback to a savepoint.
 //
+// A nested call is a second transaction, which commits by itself. So under fencelock.WithLocks,
+// make one call for the first name. In fn, admit every other name with [NewFence], in byte order
+// and before you read. NewFence inherits no option, so give it the same fencelock.Prefix and
+// tables.
+//
 // The transactions of one name run one at a time, so do not nest calls for the same name. Of the
 // concurrent calls with one name and token, two take a connection and the others wait in the
 // process. Whenever none has ended for 10 seconds, one more takes a connection. So the Locker still

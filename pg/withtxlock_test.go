@@ -18,8 +18,16 @@ import (
 
 func TestWithTxLock(t *testing.T) {
 	t.Parallel()
-	hooks := testsql.TxLocks{Open: openTxPool, RepeatableRead: pg.Isolation(pgx.RepeatableRead)}
+	hooks := testsql.TxLocks{Open: openTxPool, RepeatableRead: pg.Isolation(pgx.RepeatableRead), RoundTripsPerName: 1}
 	testpg.RunWithTxLock(t, hooks, "")
+}
+
+func init() { testsql.RegisterTxWorker(pg.IdleTimeout, callOnNewPool) }
+
+func callOnNewPool(ctx context.Context, url string, names []string, fn func(testsql.ClientTx) error, opts ...fencelock.Option) error {
+	return onPool(func(ctx context.Context, pool *pgxpool.Pool) error {
+		return pg.WithTxLocks(ctx, pool, names, adaptTx(ctx, fn), opts...)
+	})(ctx, url)
 }
 
 func openTxPool(t *testing.T, url string, size int) testsql.TxPool {
@@ -27,6 +35,9 @@ func openTxPool(t *testing.T, url string, size int) testsql.TxPool {
 	return testsql.TxPool{
 		WithTxLock: func(ctx context.Context, name string, fn func(testsql.ClientTx) error, opts ...fencelock.Option) error {
 			return pg.WithTxLock(ctx, pool, name, adaptTx(ctx, fn), opts...)
+		},
+		WithTxLocks: func(ctx context.Context, names []string, fn func(testsql.ClientTx) error, opts ...fencelock.Option) error {
+			return pg.WithTxLocks(ctx, pool, names, adaptTx(ctx, fn), opts...)
 		},
 		WithFence: func(ctx context.Context, name string, token fencelock.Token, fn func(testsql.ClientTx) error) error {
 			return pg.WithFence(ctx, pool, name, token, adaptTx(ctx, fn))
@@ -52,6 +63,10 @@ func adaptTx(ctx context.Context, fn func(testsql.ClientTx) error) func(pgx.Tx) 
 			Int: func(query string) (n int, err error) {
 				err = tx.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&n)
 				return n, err
+			},
+			LeaveOpen: func(query string) error {
+				_, err := tx.Query(ctx, query)
+				return err
 			},
 			TxLock: func(name string) error {
 				_, err := pg.TxLock(ctx, tx, name)

@@ -26,7 +26,7 @@ func TestConcurrentTransfersKeepTheSum(t *testing.T) {
 	assert.NotEmpty(t, db.Strings("SELECT id FROM example_accounts WHERE balance <> $1", openingBalance), "money has moved")
 }
 
-// Each account pays each account, itself included, so all balances end where they began.
+// Each account pays each other account, so all balances end where they began.
 func TestManyTransfersShareASmallPool(t *testing.T) {
 	ctx, db := testlock.Long(t), testserver.StartPostgres(t)
 	pool, err := pgxpool.New(ctx, db.URL()+"&pool_max_conns=4")
@@ -34,9 +34,13 @@ func TestManyTransfersShareASmallPool(t *testing.T) {
 	defer pool.Close()
 	require.NoError(t, setUp(ctx, pool))
 	var all sync.WaitGroup
-	for i := range 10 * accounts * accounts {
-		all.Go(func() { assert.NoError(t, transfer(ctx, pool, i%accounts, i/accounts%accounts, 1)) })
+	for i := range int64(10 * accounts * accounts) {
+		if from, to := i%accounts, i/accounts%accounts; from != to {
+			all.Go(func() { assert.NoError(t, transfer(ctx, pool, from, to, 1)) })
+		}
 	}
 	all.Wait()
+	require.ErrorIs(t, transfer(ctx, pool, 1, 1, 30), errSameAccount)
+	require.ErrorIs(t, transfer(ctx, pool, 1, 2, -30), errBadAmount)
 	require.Empty(t, db.Strings("SELECT id FROM example_accounts WHERE balance <> $1", openingBalance))
 }

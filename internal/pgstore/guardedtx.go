@@ -59,8 +59,8 @@ type GuardedTx struct {
 	Options option.Set
 
 	function string // such as "pg.WithFence"
-	name     string
-	fence    Fence // without a transaction
+	subject  string // the name or the names, for errors
+	fence    Fence  // without a transaction
 	first    firstStep
 	began    time.Time // before the first request, so the transaction has not been idle for longer
 }
@@ -78,13 +78,10 @@ type firstStep interface {
 // Runner carries a transaction out on a connection of the user's pool.
 type Runner func(context.Context, GuardedTx) error
 
-// newGuardedTx checks the arguments that both calls have. The result has no first step yet.
-func newGuardedTx(function, name string, use option.Use, opts []fencelock.Option, own ...option.Key) (GuardedTx, error) {
+// newGuardedTx checks the options that both calls have. The result has no first step yet.
+func newGuardedTx(function, subject string, use option.Use, opts []fencelock.Option, own ...option.Key) (GuardedTx, error) {
 	set, err := lease.Options(function, use, opts, slices.Concat(OptionKeys, own, []option.Key{idleKey})...)
 	if err != nil {
-		return GuardedTx{}, err
-	}
-	if err = lease.CheckName(name); err != nil {
 		return GuardedTx{}, err
 	}
 	idle, given := set.Own(idleKey).(time.Duration)
@@ -99,7 +96,7 @@ func newGuardedTx(function, name string, use option.Use, opts []fencelock.Option
 		return GuardedTx{}, fmt.Errorf("fencelock: %s: %w", function, err)
 	}
 	fence := Fence{Tables: tables, Prefix: set.Prefix, idle: idle}
-	return GuardedTx{Options: set, function: function, name: name, fence: fence}, nil
+	return GuardedTx{Options: set, function: function, subject: subject, fence: fence}, nil
 }
 
 // guardedBy returns the transaction ready to run. It comes before the first request.
@@ -141,7 +138,7 @@ func (g GuardedTx) call(ctx context.Context, tx Tx, fn func() error) error {
 	if failure := Rollback(ctx, tx.Rollback); failure == nil || tx.IsEnded(failure) {
 		return err
 	}
-	return g.idledOut(err)
+	return sqlkit.ExplainBrokenTx(err)
 }
 
 // checkSame makes sure that tx is still the transaction that was admitted, which has this ID.
@@ -157,8 +154,8 @@ func (g GuardedTx) checkSame(ctx context.Context, tx Tx, id string) error {
 		err = g.endedEarly()
 	case tx.IsEnded(err) && ctx.Err() == nil:
 		err = fmt.Errorf("%w: %w", g.endedEarly(), err)
-	case g.mayHaveIdled(ctx) && (isDisconnect(err) || tx.IsBroken()):
-		err = g.idledOut(err)
+	case ctx.Err() == nil && isUnusable(tx, err):
+		err = sqlkit.ExplainBrokenTx(err)
 	}
 	return g.Failed(ctx, "commit", err)
 }
@@ -172,23 +169,26 @@ func (g GuardedTx) mayHaveIdled(ctx context.Context) bool {
 	return ctx.Err() == nil && g.fence.idle > 0 && time.Since(g.began) >= g.fence.idle
 }
 
-func (g GuardedTx) idledOut(err error) error {
-	return fmt.Errorf("%w; the server has probably ended the transaction because it was idle for %v; "+
-		"keep slow work out of the function, or raise IdleTimeout", err, g.fence.idle)
-}
+// idleTimeout is the SQLSTATE with which the server ends an idle transaction.
+const idleTimeout = "25P03"
 
 // isDisconnect reports whether err is one of the ways in which clients report the idle timeout.
 // lib/pq replaces the server's message.
 func isDisconnect(err error) bool {
-	const idleTimeout = "25P03"
 	_, network := errors.AsType[*net.OpError](err)
 	return network || Code(err) == idleTimeout ||
 		errors.Is(err, driver.ErrBadConn) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
+// isUnusable reports whether err, from a statement of ours, shows that the connection has ended or
+// is busy with rows. Each client has errors of its own for that, so any without a SQLSTATE counts.
+func isUnusable(tx Tx, err error) bool {
+	return Code(err) == "" || isDisconnect(err) || tx.IsBroken()
+}
+
 // Failed returns the error for a step that has failed without committing anything.
 func (g GuardedTx) Failed(ctx context.Context, step string, err error) error {
-	return fmt.Errorf("fencelock: %s %q: cannot %s the transaction: %w", g.function, g.name, step, withContext(ctx, Explain(err)))
+	return fmt.Errorf("fencelock: %s %q: cannot %s the transaction: %w", g.function, g.subject, step, withContext(ctx, Explain(err)))
 }
 
 func (g GuardedTx) commit(ctx context.Context, tx Tx) error {
@@ -205,12 +205,16 @@ func (g GuardedTx) commit(ctx context.Context, tx Tx) error {
 		err = ctx.Err()
 	case isNotAdmitted(err), tx.IsEnded(err) && ctx.Err() == nil:
 		return g.Failed(ctx, "commit", fmt.Errorf("%w: %w", g.endedEarly(), err))
+	case Code(err) == idleTimeout:
+		return g.Failed(ctx, "commit", sqlkit.ExplainBrokenTx(err))
 	case refusesCommit(Code(err)), errors.Is(err, ErrNotSent):
 		return g.Failed(ctx, "commit", err)
 	case errors.Is(err, driver.ErrBadConn): // it would tell the caller that a retry is safe
-		err = errors.New("the connection has ended")
+		err = sqlkit.ExplainBrokenTx(errors.New("the connection has ended"))
+	case ctx.Err() == nil && isUnusable(tx, err):
+		err = sqlkit.ExplainBrokenTx(err)
 	}
-	return fmt.Errorf("%w: %s %q: %w", sqlkit.ErrCommitUnknown, g.function, g.name, withContext(ctx, err))
+	return fmt.Errorf("%w: %s %q: %w", sqlkit.ErrCommitUnknown, g.function, g.subject, withContext(ctx, err))
 }
 
 // refusesCommit reports whether a SQLSTATE in reply to COMMIT proves a rollback. Trouble with the

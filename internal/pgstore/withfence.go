@@ -17,6 +17,7 @@ func Strict() fencelock.Option { return func(s *option.Set) { s.Put(strictKey, t
 // FenceCall is a call of WithFence whose arguments have been checked.
 type FenceCall struct {
 	Tx    GuardedTx
+	name  string
 	token fencelock.Token
 }
 
@@ -27,24 +28,28 @@ func NewFenceCall(function, name string, token fencelock.Token, opts []fencelock
 	if err != nil {
 		return FenceCall{}, err
 	}
+	if err = option.CheckName(name); err != nil {
+		return FenceCall{}, err
+	}
 	tx.fence.Strict = tx.Options.Own(strictKey) != nil
-	return FenceCall{tx, token}, sqlkit.CheckToken(name, token)
+	return FenceCall{tx, name, token}, sqlkit.CheckToken(name, token)
 }
 
 // WithFence waits for the turn of the call on pool, and then runs its transaction.
 func WithFence[P any](ctx context.Context, call FenceCall, pool *P, maxConns int, run Runner) error {
 	tx := call.Tx
-	turn, err := sqlkit.AwaitTurn(ctx, pool, maxConns, tx.fence.Tables.SQL("fencelock_fences"), tx.fence.Prefix+tx.name, call.token)
+	turn, err := sqlkit.AwaitTurn(ctx, pool, maxConns, tx.fence.Tables.SQL("fencelock_fences"), tx.fence.Prefix+call.name, call.token)
 	if err != nil {
 		return tx.Failed(ctx, "begin", err)
 	}
 	defer turn.Leave()
-	return run(ctx, tx.guardedBy(admitStep{tx, call.token, turn}))
+	return run(ctx, tx.guardedBy(admitStep{tx, call.name, call.token, turn}))
 }
 
 // admitStep is the first step of WithFence: it admits the token.
 type admitStep struct {
 	GuardedTx
+	name  string
 	token fencelock.Token
 	turn  *sqlkit.Turn
 }

@@ -23,9 +23,10 @@ type failingCommit struct {
 
 func (c failingCommit) Commit(context.Context) error { return c.err }
 func (failingCommit) IsEnded(error) bool             { return false }
+func (failingCommit) IsBroken() bool                 { return false }
 
 func TestARefusedCommitIsRecognisedWithoutSQLState(t *testing.T) {
-	for code, unknown := range map[string]bool{"23505": false, SerializationFailure: false, "57P01": true, "": true} {
+	for code, unknown := range map[string]bool{"23505": false, idleTimeout: false, SerializationFailure: false, "57P01": true, "": true} {
 		err := GuardedTx{}.commit(t.Context(), failingCommit{err: fieldsError{'C': code, 'M': "no commit"}})
 		require.ErrorContains(t, err, "no commit")
 		require.Equal(t, unknown, errors.Is(err, sqlkit.ErrCommitUnknown), code)

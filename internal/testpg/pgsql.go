@@ -18,6 +18,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/testsql"
 	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/pg"
 	"github.com/fencelock/fencelock/pg/pgsql"
@@ -44,6 +45,7 @@ func (d Driver) Main(m *testing.M) {
 		return pgsql.NewLease(db, opts...)
 	})
 	d.client().RegisterWorker()
+	testsql.RegisterTxWorker(pgsql.IdleTimeout, d.txPackage().CallOnNewPool)
 	// The tests mostly wait, so more of them run at once than there are cores. -parallel overrides it.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)

@@ -33,6 +33,7 @@ func RunWithTxLock(t *testing.T, hooks testsql.TxLocks, pooler string) {
 
 	x := txLocks{hooks, pooler}
 	t.Run("KeepsTheDefaultLevelOfTheDatabase", x.keepsDefaultLevel)
+	t.Run("SeveralNamesShareTheWaitInTheServer", x.namesShareTheWait)
 	t.Run("WorksBehindPgBouncer", x.behindPgBouncer)
 	if !testing.Short() {
 		t.Run("WorksBehindPgpool", x.behindPgpool)
@@ -63,9 +64,23 @@ func (x txLocks) keepsDefaultLevel(t *testing.T) {
 	require.NoError(t, pool.WithTxLock(ctx, "x", unchanged))
 	testlock.Cycle(t, pool.NewLease(), "x")
 	require.NoError(t, pool.WithTxLock(ctx, "x", unchanged))
+	require.NoError(t, pool.WithTxLocks(ctx, []string{"w", "x", "y"}, unchanged))
 
 	testlock.Cycle(t, x.NewSessions(t, url), "x")
 	require.ErrorContains(t, pool.WithTxLock(ctx, "x", unchanged), "Isolation", "the snapshot could miss a session's writes")
+}
+
+// A trigger delays each name, and notes how long the server would wait for it.
+func (x txLocks) namesShareTheWait(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t)
+	db.Exec("CREATE TABLE limits (name text, wait interval)")
+	db.Exec(`CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
+		INSERT INTO limits SELECT NEW.name, current_setting('lock_timeout')::interval FROM pg_sleep(0.01);
+		RETURN NEW; END $$`)
+	db.Exec("CREATE TRIGGER note BEFORE INSERT ON fencelock_locks FOR EACH ROW EXECUTE FUNCTION note()")
+	require.NoError(t, x.Open(t, db.URL(), 1).WithTxLocks(testlock.Long(t), []string{"a", "b"}, expect(t, "true")))
+	require.Equal(t, []string{"fencelock/b", "fencelock/a"}, db.Strings("SELECT name FROM limits ORDER BY wait, name"))
 }
 
 // excludes takes each path of WithTxLock through a pooler. direct leads to the primary.
@@ -80,6 +95,17 @@ func (x txLocks) excludes(t *testing.T, url, direct string) {
 	kept := testlock.Cycle(t, other.NewLease(), "x", fencelock.MinHold(time.Second))
 	require.NoError(t, pool.WithTxLock(ctx, "x", func(tx testsql.ClientTx) error {
 		return cmp.Or(onPrimary(tx), expect(t, "SELECT expires_at <= clock_timestamp() FROM fencelock_locks")(tx))
+	}))
+	require.ErrorIs(t, other.WithFence(ctx, "x", kept, onPrimary), fencelock.ErrStale)
+
+	names := []string{"w", "x", "y"}
+	kept = testlock.Cycle(t, other.NewLease(), "x", fencelock.MinHold(300*time.Millisecond))
+	require.NoError(t, pool.WithTxLocks(ctx, names, func(tx testsql.ClientTx) error {
+		for _, name := range names {
+			require.Equal(t, &fencelock.HeldError{Name: name}, pool.WithTxLocks(ctx, []string{"free", name}, onPrimary, fencelock.Wait(0)))
+			require.ErrorIs(t, other.WithTxLock(ctx, name, onPrimary, fencelock.Wait(0)), fencelock.ErrHeld)
+		}
+		return onPrimary(tx)
 	}))
 	require.ErrorIs(t, other.WithFence(ctx, "x", kept, onPrimary), fencelock.ErrStale)
 }
@@ -122,12 +148,19 @@ func (x txLocks) afterFailover(t *testing.T) {
 	require.ErrorIs(t, pool.WithFence(ctx, "x", former, onPrimary), fencelock.ErrStale)
 }
 
+func (d Driver) txPackage() testsql.SQLPackage[*pgsql.Locker, pgsql.TxToken] {
+	return testsql.SQLPackage[*pgsql.Locker, pgsql.TxToken]{
+		Driver: d.Name, WithTxLock: pgsql.WithTxLock, WithTxLocks: pgsql.WithTxLocks,
+		WithFence: pgsql.WithFence, TxLock: pgsql.TxLock, NewLease: pgsql.NewLease,
+	}
+}
+
 func (d Driver) withTxLock(t *testing.T) {
 	RunWithTxLock(t, testsql.TxLocks{
-		Open: testsql.SQLPackage[*pgsql.Locker, pgsql.TxToken]{
-			Driver: d.Name, WithTxLock: pgsql.WithTxLock, WithFence: pgsql.WithFence, TxLock: pgsql.TxLock, NewLease: pgsql.NewLease,
-		}.Open,
-		RepeatableRead: pgsql.Isolation(sql.LevelRepeatableRead),
-		HangsInSilence: d.Name == "postgres", // lib/pq
+		Open:              d.txPackage().Open,
+		RoundTripsPerName: 2,
+		Direct:            d.Direct,
+		RepeatableRead:    pgsql.Isolation(sql.LevelRepeatableRead),
+		HangsInSilence:    d.Name == "postgres", // lib/pq
 	}, d.Pooler)
 }

@@ -16,12 +16,16 @@ type ClientTx struct {
 	Exec   func(statement string) error
 	Int    func(query string) (int, error)
 	TxLock func(name string) error
+
+	// LeaveOpen sends a query, and neither reads nor closes its rows.
+	LeaveOpen func(query string) error
 }
 
 // TxPool is a pool of any client, with the calls of one package.
 type TxPool struct {
-	WithTxLock func(ctx context.Context, name string, fn func(ClientTx) error, opts ...fencelock.Option) error
-	WithFence  func(ctx context.Context, name string, t fencelock.Token, fn func(ClientTx) error) error
+	WithTxLock  func(ctx context.Context, name string, fn func(ClientTx) error, opts ...fencelock.Option) error
+	WithTxLocks func(ctx context.Context, names []string, fn func(ClientTx) error, opts ...fencelock.Option) error
+	WithFence   func(ctx context.Context, name string, t fencelock.Token, fn func(ClientTx) error) error
 
 	// Transact runs a transaction of the client's own, with the defaults of the server.
 	Transact func(ctx context.Context, fn func(ClientTx) error) error
@@ -73,11 +77,12 @@ type SQLPackage[L interface {
 	fencelock.Breaker
 	Close(context.Context) error
 }, TxToken ~int64] struct {
-	Driver     string
-	WithTxLock func(context.Context, *sql.DB, string, func(*sql.Tx) error, ...fencelock.Option) error
-	WithFence  func(context.Context, *sql.DB, string, fencelock.Token, func(*sql.Tx) error, ...fencelock.Option) error
-	TxLock     func(context.Context, *sql.Tx, string, ...fencelock.Option) (TxToken, error)
-	NewLease   func(*sql.DB, ...fencelock.Option) (L, error)
+	Driver      string
+	WithTxLock  func(context.Context, *sql.DB, string, func(*sql.Tx) error, ...fencelock.Option) error
+	WithTxLocks func(context.Context, *sql.DB, []string, func(*sql.Tx) error, ...fencelock.Option) error
+	WithFence   func(context.Context, *sql.DB, string, fencelock.Token, func(*sql.Tx) error, ...fencelock.Option) error
+	TxLock      func(context.Context, *sql.Tx, string, ...fencelock.Option) (TxToken, error)
+	NewLease    func(*sql.DB, ...fencelock.Option) (L, error)
 }
 
 // Open is [TxLocks].Open.
@@ -90,6 +95,9 @@ func (p SQLPackage[L, _]) Open(t *testing.T, url string, size int) TxPool {
 	return TxPool{
 		WithTxLock: func(ctx context.Context, name string, fn func(ClientTx) error, opts ...fencelock.Option) error {
 			return p.WithTxLock(ctx, db, name, p.adapt(ctx, fn), opts...)
+		},
+		WithTxLocks: func(ctx context.Context, names []string, fn func(ClientTx) error, opts ...fencelock.Option) error {
+			return p.WithTxLocks(ctx, db, names, p.adapt(ctx, fn), opts...)
 		},
 		WithFence: func(ctx context.Context, name string, token fencelock.Token, fn func(ClientTx) error) error {
 			return p.WithFence(ctx, db, name, token, p.adapt(ctx, fn))
@@ -113,6 +121,16 @@ func (p SQLPackage[L, _]) Open(t *testing.T, url string, size int) TxPool {
 	}
 }
 
+// CallOnNewPool is for [RegisterTxWorker].
+func (p SQLPackage[_, _]) CallOnNewPool(ctx context.Context, url string, names []string, fn func(ClientTx) error, opts ...fencelock.Option) error {
+	db, err := sql.Open(p.Driver, url)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = db.Close() }()
+	return p.WithTxLocks(ctx, db, names, p.adapt(ctx, fn), opts...)
+}
+
 func (p SQLPackage[_, _]) adapt(ctx context.Context, fn func(ClientTx) error) func(*sql.Tx) error {
 	if fn == nil {
 		return nil
@@ -126,6 +144,10 @@ func (p SQLPackage[_, _]) adapt(ctx context.Context, fn func(ClientTx) error) fu
 			Int: func(query string) (n int, err error) {
 				err = tx.QueryRowContext(ctx, query).Scan(&n)
 				return n, err
+			},
+			LeaveOpen: func(query string) error {
+				_, err := tx.QueryContext(ctx, query)
+				return err
 			},
 			TxLock: func(name string) error {
 				_, err := p.TxLock(ctx, tx, name)

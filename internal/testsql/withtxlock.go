@@ -36,14 +36,20 @@ type TxLocks struct {
 
 	// HangsInSilence says that the client does not obey its ctx if the server sends nothing.
 	HangsInSilence bool
+
+	// RoundTripsPerName is what each further name of WithTxLocks costs, if the URL ends with Direct.
+	RoundTripsPerName int
+	Direct            string
 }
 
 // RunWithTxLock runs the tests that each WithTxLock must pass.
 func RunWithTxLock(t *testing.T, hooks TxLocks) {
-	for name, test := range map[string]func(txTest){
+	t.Run("SeveralNames", hooks.runWithTxLocks)
+	hooks.run(t, map[string]func(txTest){
 		"CommitsOnlyAfterSuccess":                txTest.commitsOnlyAfterSuccess,
 		"NeverCallsTheFunctionTwice":             txTest.neverCallsTwice,
 		"ReportsHowItsTransactionHasEnded":       txTest.reportsTheEnd,
+		"ExplainsRowsThatWereLeftOpen":           txTest.rowsLeftOpen,
 		"RefusesBadInput":                        txTest.refusesBadInput,
 		"LosesNoUpdateBesideLeases":              txTest.besideLeases,
 		"LosesNoUpdateBesideTxLock":              txTest.besideTxLock,
@@ -64,7 +70,11 @@ func RunWithTxLock(t *testing.T, hooks TxLocks) {
 		"FailsAtOnceInsideWithLock":              txTest.insideWithLock,
 		"TakesAPlaceInTheQueueOfALease":          txTest.queuesForLease,
 		"OutwaitsALeaseAfterTheClockStepped":     txTest.clockSetBack,
-	} {
+	})
+}
+
+func (hooks TxLocks) run(t *testing.T, tests map[string]func(txTest)) {
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(hooks.newTest(t))
@@ -202,9 +212,27 @@ func (t txTest) reportsTheEnd() {
 		return t.newPool().WithTxLock(t.ctx(), t.name, nothing) // returns once ours has idled out
 	}, t.IdleTimeout(time.Second))
 	require.ErrorContains(t, err, "WithTxLock")
-	require.ErrorContains(t, err, "IdleTimeout")
+	t.requireCauses(err)
 	require.NotErrorIs(t, err, sqlkit.ErrCommitUnknown)
 	t.requireCount(0)
+}
+
+// requireCauses checks that err lists what can make a connection useless before the commit.
+func (t txTest) requireCauses(err error) {
+	t.Helper()
+	for _, cause := range []string{"IdleTimeout", "slow work", "nested call", "through the pool", "rows open"} {
+		require.ErrorContains(t, err, cause)
+	}
+}
+
+func (t txTest) rowsLeftOpen() {
+	leaveOpen := func(tx ClientTx) error { return cmp.Or(increment(tx), tx.LeaveOpen(readCounter)) }
+	for _, err := range []error{t.call(leaveOpen), t.pool.WithFence(t.ctx(), t.name, 1, leaveOpen)} {
+		t.requireCauses(err)
+		require.NotErrorIs(t, err, sqlkit.ErrCommitUnknown)
+	}
+	require.NoError(t, t.call(increment))
+	t.requireCount(1)
 }
 
 func (t txTest) refusesBadInput() {

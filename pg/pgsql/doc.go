@@ -7,13 +7,14 @@
 //	...
 //	locker, err := pgsql.NewLease(db, schema)
 //	...
-//	name := "invoices/" + id
+//	name := fmt.Sprint("invoices/", id) // id is an int64, so each row has one name
 //	err = fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
 //		return pgsql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error { ... }, schema)
 //	})
 //
-// If every job on your data is one transaction, use [WithTxLock] instead, which needs neither a
-// Locker nor a fence.
+// Use [WithTxLock] if every job on the data does all of its reading and writing in one transaction,
+// and calls no other service. Otherwise use fencelock.WithLock and [WithFence] for all of those
+// jobs. [WithTxLocks] takes several names.
 //
 // The tables and statements are those of package pg. So the leases of the two packages exclude each
 // other, as do their TxLocks, and they share fences and tokens. Only package pg has session locks, and

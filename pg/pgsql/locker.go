@@ -25,6 +25,9 @@ type Locker struct {
 // connection. The first 64 waiting processes are served in order, and poll at intervals of up to
 // 50 ms.
 //
+// Its queue and its rates of polling are those of [github.com/fencelock/fencelock/pg.NewLease]
+// behind a pooler.
+//
 // NewLease sends nothing, so missing tables are only reported when the Locker is used. A pool with
 // SetMaxOpenConns(1) is refused.
 func NewLease(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {

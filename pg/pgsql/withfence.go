@@ -39,6 +39,11 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // The next holder has to wait for this transaction. So that a frozen process does not block it for
 // good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].
 //
+// A nested call is a second transaction, which commits by itself. So under fencelock.WithLocks,
+// make one call for the first name. In fn, admit every other name with [NewFence], in byte order
+// and before you read. NewFence inherits no option, so give it the same fencelock.Prefix and
+// tables.
+//
 // The transactions of one name run one at a time, so do not nest calls for the same name. Of the
 // concurrent calls with one name and token, two take a connection and the others wait in the
 // process. Whenever none has ended for 10 seconds, one more takes a connection. So the Locker still

@@ -11,9 +11,9 @@ import (
 	"github.com/fencelock/fencelock/internal/pgstore"
 )
 
-// guardedTx is the pgx.Tx that WithFence and WithTxLock give to their function, or a nested
+// userTx is the pgx.Tx that WithFence and WithTxLock give to their function, or a nested
 // transaction in that. A transaction of pgx's own cannot begin and commit with unprepared batches.
-type guardedTx struct {
+type userTx struct {
 	pgx.Tx // always closedTx, which answers the methods that a later pgx may add
 
 	shared    *transaction
@@ -21,7 +21,7 @@ type guardedTx struct {
 	ended     bool   // only for a savepoint
 }
 
-// transaction is the state that a guardedTx shares with those that are nested in it.
+// transaction is the state that a userTx shares with those that are nested in it.
 type transaction struct {
 	conn       *pgx.Conn
 	id         string // from the admission
@@ -39,13 +39,13 @@ var closedTx = func() pgx.Tx {
 	return pgx.FailedBatchResults(&b, pgx.ErrTxClosed).Tx()
 }()
 
-func newGuardedTx(ctx context.Context, c *pgx.Conn, id string) *guardedTx {
-	return &guardedTx{Tx: closedTx, shared: &transaction{conn: c, id: id, ctx: ctx}}
+func newUserTx(ctx context.Context, c *pgx.Conn, id string) *userTx {
+	return &userTx{Tx: closedTx, shared: &transaction{conn: c, id: id, ctx: ctx}}
 }
 
-func (t *guardedTx) isEnded() bool { return t.ended || t.shared.ended }
+func (t *userTx) isEnded() bool { return t.ended || t.shared.ended }
 
-func (t *guardedTx) Begin(ctx context.Context) (pgx.Tx, error) {
+func (t *userTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if t.isEnded() {
 		return nil, pgx.ErrTxClosed
 	}
@@ -54,10 +54,10 @@ func (t *guardedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if _, err := t.Exec(ctx, "SAVEPOINT "+name); err != nil {
 		return nil, err
 	}
-	return &guardedTx{Tx: closedTx, shared: t.shared, savepoint: name}, nil
+	return &userTx{Tx: closedTx, shared: t.shared, savepoint: name}, nil
 }
 
-func (t *guardedTx) Commit(ctx context.Context) error {
+func (t *userTx) Commit(ctx context.Context) error {
 	switch {
 	case t.isEnded():
 		return pgx.ErrTxClosed
@@ -70,7 +70,7 @@ func (t *guardedTx) Commit(ctx context.Context) error {
 	return pgstore.CommitAdmitted(ctx, batcher{t.Conn()}, t.shared.id)
 }
 
-func (t *guardedTx) Rollback(ctx context.Context) error {
+func (t *userTx) Rollback(ctx context.Context) error {
 	switch {
 	case t.isEnded():
 		return pgx.ErrTxClosed
@@ -82,7 +82,7 @@ func (t *guardedTx) Rollback(ctx context.Context) error {
 	return err
 }
 
-func (t *guardedTx) endNested(ctx context.Context, command string) error {
+func (t *userTx) endNested(ctx context.Context, command string) error {
 	_, err := t.Exec(ctx, command+t.savepoint)
 	t.ended = true
 	return err
@@ -101,7 +101,7 @@ func (t *transaction) end(ctx context.Context) {
 
 // LargeObjects needs a transaction of pgx's own, because nothing else can make a pgx.LargeObjects.
 // That one begins and commits with an empty statement, so on the server it is part of ours.
-func (t *guardedTx) LargeObjects() pgx.LargeObjects {
+func (t *userTx) LargeObjects() pgx.LargeObjects {
 	if t.isEnded() {
 		return closedTx.LargeObjects()
 	}
@@ -116,7 +116,7 @@ func (t *guardedTx) LargeObjects() pgx.LargeObjects {
 	return t.shared.largeObjects.LargeObjects()
 }
 
-func (t *guardedTx) Conn() *pgx.Conn { return t.shared.conn }
+func (t *userTx) Conn() *pgx.Conn { return t.shared.conn }
 
 // executor is what pgx.Conn and pgx.Tx have in common.
 type executor interface {
@@ -129,14 +129,14 @@ type executor interface {
 }
 
 // executor returns the connection only until t has ended. Afterwards, somebody else may have it.
-func (t *guardedTx) executor() executor {
+func (t *userTx) executor() executor {
 	if t.isEnded() {
 		return closedTx
 	}
 	return t.Conn()
 }
 
-func (t *guardedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+func (t *userTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	tag, err := t.executor().Exec(ctx, sql, args...)
 	if err == nil && tag.String() == "ROLLBACK" && t.Conn().PgConn().TxStatus() == 'T' {
 		return tag, pinToPrimary(ctx, t.Conn())
@@ -144,22 +144,22 @@ func (t *guardedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.C
 	return tag, err
 }
 
-func (t *guardedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+func (t *userTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	return t.executor().Query(ctx, sql, args...)
 }
 
-func (t *guardedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+func (t *userTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	return t.executor().QueryRow(ctx, sql, args...)
 }
 
-func (t *guardedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+func (t *userTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return t.executor().SendBatch(ctx, b)
 }
 
-func (t *guardedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
+func (t *userTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	return t.executor().Prepare(ctx, name, sql)
 }
 
-func (t *guardedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
+func (t *userTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
 	return t.executor().CopyFrom(ctx, table, columns, rows)
 }

@@ -1,0 +1,85 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/fencelock/fencelock/internal/sqlkit"
+	"github.com/fencelock/fencelock/internal/sqllease"
+)
+
+// nameLock sends the statements of a lockStep for one of its names.
+type nameLock struct {
+	tx     inTx
+	tables tables
+	name   string // without the prefix
+	values values
+}
+
+func newNameLock(tx inTx, t tables, prefix, name string) nameLock {
+	key := prefix + name
+	return nameLock{tx, t, name, values{key: sqlkit.KeyOf(key), name: key, queueID: sqllease.TxQueueID, n: 1}}
+}
+
+// lockRow waits for the row that TxLock locks, or creates it.
+func (l nameLock) lockRow(ctx context.Context) error {
+	_, err := l.exec(ctx, lockRowSQL)
+	return err
+}
+
+// tryRow locks that row if it exists, and does not wait for a holder.
+func (l nameLock) tryRow(ctx context.Context) (found bool, err error) {
+	if _, err = l.exec(ctx, openTablesSQL); err != nil {
+		return false, err
+	}
+	switch err = l.tx.row(ctx, l.tables.text(tryRowSQL, l.values), new(int)); {
+	case errors.Is(err, sql.ErrNoRows):
+		return false, nil
+	case number(err) == errNoWait || number(err) == errLockWait:
+		return false, &sqlkit.Refusal{Obstacle: sqlkit.Locked, Held: l.name}
+	}
+	return err == nil, err
+}
+
+func (l nameLock) tryOrCreateRow(ctx context.Context) (created bool, err error) {
+	found, err := l.tryRow(ctx)
+	if found || err != nil {
+		return false, err
+	}
+	if err = l.lockRow(ctx); number(err) == errLockWait {
+		return false, &sqlkit.Refusal{Obstacle: sqlkit.Conflict, Cause: err} // the next try shows who was faster
+	}
+	return err == nil, err
+}
+
+func (l nameLock) lockCounter(ctx context.Context) error {
+	res, err := l.exec(ctx, lockCounterSQL)
+	if err != nil || res.value != 0 {
+		return err
+	}
+	return l.shutOutLockers(ctx)
+}
+
+// shutOutLockers refuses a live lease. A lock that has ended may still have a holder who does not
+// know it, so we admit a token that is above that holder's whole block.
+func (l nameLock) shutOutLockers(ctx context.Context) error {
+	var leased bool
+	if err := l.tx.row(ctx, l.tables.text(isLeasedSQL, l.values), &leased); err != nil {
+		return err
+	}
+	if leased {
+		return &sqlkit.Refusal{Obstacle: sqlkit.Leased, Held: l.name}
+	}
+	grant, err := l.tables.issueTokens(ctx, l.tx, l.values)
+	if err != nil {
+		return err
+	}
+	l.values.token = grant.Last
+	fence := Fence{tx: l.tx, tables: l.tables, unread: true}
+	return fence.admit(ctx, l.name, l.values)
+}
+
+func (l nameLock) exec(ctx context.Context, text statement) (result, error) {
+	return l.tx.exec(ctx, l.tables.text(text, l.values))
+}

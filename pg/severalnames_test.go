@@ -1,0 +1,73 @@
+package pg_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/pg"
+)
+
+const readBalances = "SELECT balance FROM accounts ORDER BY id"
+
+func twoAccounts(t *testing.T) *testserver.Postgres {
+	db := database(t)
+	db.Exec("CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint)")
+	db.Exec("INSERT INTO accounts VALUES (9, 100), (10, 100)")
+	db.Exec("GRANT ALL ON accounts TO PUBLIC")
+	return db
+}
+
+func TestTheExamplesForSeveralNamesTransfer(t *testing.T) {
+	db := twoAccounts(t)
+	t.Setenv("DATABASE_URL", db.URL())
+	require.Equal(t, "transferred\n", testlock.Printed(t, ExampleWithFence_severalNames))
+	require.Equal(t, "transferred\n", testlock.Printed(t, ExampleWithTxLocks))
+	require.Equal(t, []string{"40", "160"}, db.Strings(readBalances))
+}
+
+func TestATransferThatHasLostEitherLockWritesNothing(t *testing.T) {
+	t.Parallel()
+	db := twoAccounts(t)
+	pool := connect(t, db.URL())
+	for _, id := range []int64{9, 10} {
+		name := fmt.Sprint("accounts/", id)
+		err := approvedTransfer(long(t), pool, open(t, pool, fencelock.TTL(time.Hour)), 9, 10, 30, func(context.Context) error {
+			db.Exec("UPDATE fencelock_locks SET expires_at = now() WHERE name = $1", "fencelock/"+name)
+			return pg.WithTxLock(long(t), pool, name, func(tx pgx.Tx) error {
+				_, err := tx.Exec(long(t), "UPDATE accounts SET balance = balance + 1 WHERE id = $1", id)
+				return err
+			})
+		})
+		require.ErrorIs(t, err, fencelock.ErrStale)
+	}
+	require.Equal(t, []string{"101", "101"}, db.Strings(readBalances))
+}
+
+func TestOnlyApprovedTransfersMoveMoney(t *testing.T) {
+	t.Parallel()
+	db := twoAccounts(t)
+	pool := connect(t, db.URL())
+	transfer := func(from, to int64, approve func(context.Context) error) error {
+		return approvedTransfer(long(t), pool, open(t, pool), from, to, 1, approve)
+	}
+	approve := func(context.Context) error { return nil }
+	require.Error(t, transfer(9, 9, approve))
+	require.ErrorIs(t, transfer(9, 10, func(context.Context) error { return assert.AnError }), assert.AnError)
+	require.Panics(t, func() { _ = transfer(9, 10, func(context.Context) error { panic("no") }) })
+	var all sync.WaitGroup
+	for i := range int64(9) {
+		all.Go(func() { assert.NoError(t, transfer(9+i%2, 10-i%2, approve)) })
+	}
+	all.Wait()
+	require.Equal(t, []string{"99", "101"}, db.Strings(readBalances))
+}
