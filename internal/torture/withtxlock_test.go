@@ -3,6 +3,7 @@ package torture
 import (
 	"context"
 	"database/sql"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,87 +15,111 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-// mixedPrefix begins the names on which WithTxLock meets leases with WithFence.
+// mixedPrefix begins the names on which WithTxLocks meets leases with WithFence.
 const mixedPrefix = "mixed-"
 
 // mixedIdle is the IdleTimeout on those names.
 const mixedIdle = time.Second
 
-// counterTx reads and writes one counter in a transaction.
+// counterTx reads and writes counters in a transaction.
 type counterTx struct {
-	next  func() (int64, error)
-	write func(n int64) error
+	next  func(name string) (int64, error)
+	write func(name string, n int64) error
+	fence func() (fencelock.Fence, error)
 }
 
-// guards are the two calls that run a transaction on the counter of a name.
+// guards are the two calls that run a transaction on counters.
 type guards struct {
-	withTxLock func(ctx context.Context, name string, fn func(counterTx) error, opts ...fencelock.Option) error
-	withFence  func(ctx context.Context, name string, token fencelock.Token, fn func(counterTx) error) error
+	withTxLocks func(ctx context.Context, names []string, fn func(counterTx) error, opts ...fencelock.Option) error
+	withFence   func(ctx context.Context, name string, token fencelock.Token, fn func(counterTx) error) error
 }
 
 func pgGuards(pool *pgxpool.Pool) guards {
-	adapt := func(ctx context.Context, name string, fn func(counterTx) error) func(pgx.Tx) error {
+	adapt := func(ctx context.Context, fn func(counterTx) error) func(pgx.Tx) error {
 		return func(tx pgx.Tx) error {
 			return fn(counterTx{
-				next: func() (n int64, err error) {
+				next: func(name string) (n int64, err error) {
 					err = tx.QueryRow(ctx, pgNext, name).Scan(&n)
 					return n, err
 				},
-				write: func(n int64) error {
+				write: func(name string, n int64) error {
 					_, err := tx.Exec(ctx, pgWrite, name, n)
 					return err
 				},
+				fence: func() (fencelock.Fence, error) { return pg.NewFence(tx) },
 			})
 		}
 	}
 	idle := pg.IdleTimeout(mixedIdle)
 	return guards{
-		withTxLock: func(ctx context.Context, name string, fn func(counterTx) error, opts ...fencelock.Option) error {
-			return pg.WithTxLock(ctx, pool, name, adapt(ctx, name, fn), append(opts, idle)...)
+		withTxLocks: func(ctx context.Context, names []string, fn func(counterTx) error, opts ...fencelock.Option) error {
+			return pg.WithTxLocks(ctx, pool, names, adapt(ctx, fn), append(opts, idle)...)
 		},
 		withFence: func(ctx context.Context, name string, token fencelock.Token, fn func(counterTx) error) error {
-			return pg.WithFence(ctx, pool, name, token, adapt(ctx, name, fn), idle)
+			return pg.WithFence(ctx, pool, name, token, adapt(ctx, fn), idle)
 		},
 	}
 }
 
 func mysqlGuards(db *sql.DB) guards {
-	adapt := func(ctx context.Context, name string, fn func(counterTx) error) func(*sql.Tx) error {
+	adapt := func(ctx context.Context, fn func(counterTx) error) func(*sql.Tx) error {
 		return func(tx *sql.Tx) error {
 			return fn(counterTx{
-				next: func() (n int64, err error) {
+				next: func(name string) (n int64, err error) {
 					err = tx.QueryRowContext(ctx, mysqlNext, name).Scan(&n)
 					return n, err
 				},
-				write: func(n int64) error {
+				write: func(name string, n int64) error {
 					_, err := tx.ExecContext(ctx, mysqlWrite, name, n, n)
 					return err
 				},
+				fence: func() (fencelock.Fence, error) { return mysql.NewFence(tx) },
 			})
 		}
 	}
 	idle := mysql.IdleTimeout(mixedIdle)
 	return guards{
-		withTxLock: func(ctx context.Context, name string, fn func(counterTx) error, opts ...fencelock.Option) error {
-			return mysql.WithTxLock(ctx, db, name, adapt(ctx, name, fn), append(opts, idle)...)
+		withTxLocks: func(ctx context.Context, names []string, fn func(counterTx) error, opts ...fencelock.Option) error {
+			return mysql.WithTxLocks(ctx, db, names, adapt(ctx, fn), append(opts, idle)...)
 		},
 		withFence: func(ctx context.Context, name string, token fencelock.Token, fn func(counterTx) error) error {
-			return mysql.WithFence(ctx, db, name, token, adapt(ctx, name, fn), idle)
+			return mysql.WithFence(ctx, db, name, token, adapt(ctx, fn), idle)
 		},
 	}
 }
 
-// mixedIncrementer takes WithTxLock or a lease at random. Only a lease has a token.
+// withFences is the transaction of a job with several leases, as the manual advises it.
+func (g guards) withFences(ctx context.Context, names []string, tokens []fencelock.Token, fn func(counterTx) error) error {
+	return g.withFence(ctx, names[0], tokens[0], func(tx counterTx) error {
+		fence, err := tx.fence()
+		if err != nil {
+			return err
+		}
+		for i := 1; i < len(names); i++ {
+			if err = fence.Admit(ctx, names[i], tokens[i]); err != nil {
+				return err
+			}
+		}
+		return fn(tx)
+	})
+}
+
+// mixedIncrementer takes WithTxLocks or leases at random. Half of its jobs lock a second name, which
+// sorts before or after that of their counter. Only a lease has a token.
 func (w *worker) mixedIncrementer(l sqlLocker) incrementer {
 	return func(ctx context.Context, name string, work func()) (n int64, token fencelock.Token, err error) {
 		read := func(tx counterTx) (failure error) {
-			n, failure = tx.next()
+			n, failure = tx.next(name)
 			return failure
 		}
-		write := func(tx counterTx) error { return tx.write(n) }
+		write := func(tx counterTx) error { return tx.write(name, n) }
+		names := []string{name}
+		if w.IntN(2) == 0 {
+			names = append(names, mixedPrefix+w.anyName())
+		}
 		if w.IntN(2) == 0 {
 			waits := [][]fencelock.Option{nil, {fencelock.Wait(0)}, {fencelock.Wait(w.TTL)}}
-			err = l.withTxLock(ctx, name, func(tx counterTx) error {
+			err = l.withTxLocks(ctx, names, func(tx counterTx) error {
 				if failure := read(tx); failure != nil {
 					return failure
 				}
@@ -104,19 +129,31 @@ func (w *worker) mixedIncrementer(l sqlLocker) incrementer {
 			return n, 0, err
 		}
 
-		lock, err := l.Acquire(ctx, name)
-		if err != nil {
-			return 0, 0, err
+		slices.Sort(names)
+		names = slices.Compact(names)
+		var tokens []fencelock.Token
+		committed := false
+		finish := func() error {
+			work()
+			failure := l.withFences(ctx, names, tokens, write)
+			committed = failure == nil
+			return failure
 		}
-		defer lock.Release(ctx)
-		if err = l.withFence(ctx, name, lock.Token(), read); err != nil {
-			return 0, 0, err
+		late := w.IntN(4) == 0 // as if the leases had expired: only the fence stands before a lost update
+		err = fencelock.WithLocks(ctx, l, names, func(_ context.Context, held []fencelock.Token) error {
+			tokens, token = held, held[slices.Index(names, name)]
+			if failure := l.withFences(ctx, names, tokens, read); failure != nil || late {
+				return failure
+			}
+			return finish()
+		})
+		if err == nil && late {
+			err = finish()
 		}
-		if w.IntN(4) == 0 { // as if it had expired: only the fence stands before a lost update
-			_ = lock.Release(ctx)
+		if committed { // even if a lease was lost meanwhile
+			return n, token, nil
 		}
-		work()
-		return n, lock.Token(), l.withFence(ctx, name, lock.Token(), write)
+		return 0, 0, err
 	}
 }
 
