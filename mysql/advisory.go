@@ -32,6 +32,14 @@ import (
 //
 // NewAdvisory does not work with a Galera cluster, with a replication group that has several primaries, or behind a proxy that
 // shares connections between clients. The name on the server is the SHA-256 of prefix and name, in lower-case hex.
+//
+// A lock is lost when its server becomes read-only, or when a proxy closes its connection. The
+// holder uses its connection every 300 ms, but a waiter sends nothing. So the idle timeout of a
+// proxy, and a readTimeout in the DSN, must be longer than 30 seconds.
+//
+// A waiter behind a proxy, such as a standby leader, can miss a silent failover for an hour,
+// because one GET_LOCK waits that long. Use a lease there, or set readTimeout=40s, which also
+// limits the pool's other queries.
 func NewAdvisory(db *sql.DB, opts ...fencelock.Option) (*Locker, error) {
 	return open("NewAdvisory", db, append(opts[:len(opts):len(opts)], fixTTL), func(s settings) lockDriver {
 		return newSessions(s, advisoryMethod{})

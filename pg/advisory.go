@@ -20,6 +20,13 @@ import (
 // The lock excludes a [TxLock] with the same prefix and name, and everybody who takes the advisory lock whose number is
 // the first eight bytes of the SHA-256 of prefix and name. If the pool connects through a pooler in transaction mode,
 // Acquire fails.
+//
+// A proxy that closes idle connections can end a lock if its idle timeout is below a third of the
+// TTL. The TTL is the idle_session_timeout of the connection, so it can be at most 24 days.
+//
+// A waiting writer blocks later requests for a shared lock. If its process is paused, they stay
+// blocked until its TTL has passed. A waiter can leave a harmless "lock timeout" in the server's
+// log.
 func NewAdvisory(pool *pgxpool.Pool, opts ...fencelock.Option) (*Locker, error) {
 	return newSessions(advisoryLock, pool, opts)
 }

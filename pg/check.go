@@ -20,6 +20,9 @@ import (
 //
 // It uses at most half of the pool's connections at a time. Outside the pool, it opens one connection
 // for leases, and about three for session locks. If the server is full, it waits for a connection.
+//
+// If it sees a standby, a physical replication slot or a pooler, it probes for Pgpool-II. A server
+// without Pgpool-II then logs a harmless error about the parameter "pool_version".
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	return l.engine.Check(ctx, l.driver.checkup())
 }

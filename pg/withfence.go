@@ -48,6 +48,9 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 // The fence costs no round trip: it travels with BEGIN and COMMIT. It costs one if the call has
 // taken half of the IdleTimeout, or if that is zero, and one after each rollback to a savepoint.
 //
+// A pgx tracer sees the two batches as the queries BEGIN and COMMIT. The span of BEGIN includes the
+// wait for the previous holder's transaction. A stale token leaves no error in the server's log.
+//
 // A nested call is a second transaction, which commits by itself. So under fencelock.WithLocks,
 // make one call for the first name. In fn, admit every other name with [NewFence], in byte order
 // and before you read. NewFence inherits no option, so give it the same fencelock.Prefix and
