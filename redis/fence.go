@@ -35,6 +35,10 @@ import (
 // or, without a deadline, until the server stops replying. The client's timeouts do not limit that
 // wait on a slow server, so give the ctx a deadline. See [Many calls at once].
 //
+// A call without a deadline fails unsent at its turn if the server has left an earlier call
+// unanswered, and has been silent for the last 24 s of the wait. A Fence sends at most 16 writes with
+// the same name and token at a time.
+//
 // Together, those Fences use nine tenths of each server's pool, or min(MaxActiveConns, PoolSize) / 2
 // connections if MaxActiveConns is set. A copy from WithTimeout counts as another client, and
 // clients that share one *Options can count as one. If a wrapper hides the client's Options method,
@@ -101,6 +105,9 @@ func (f *Fence) Strict() *Fence {
 
 // Admit implements [fencelock.Fence]. Call it before you read with another command than GET, and
 // read from the primary, because a replica may lack the last write. [Fence.Get] needs no Admit.
+//
+// After a failover, such a read can still reach the former primary on another connection, and return
+// an old value without an error. [Fence.Get] and a read through [Fence.Do] are safe from that.
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
 	key, err := f.check(name, t, nil)
 	if err != nil {
@@ -117,6 +124,9 @@ func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error
 // The result is that of go-redis's Get. The error matches redis.Nil only if the server has said
 // that the key is missing, and then t has been admitted all the same. Get does not count as a write
 // for [Fence.Strict].
+//
+// A former primary that has become a read-only replica does not answer Get, because it may lack your
+// last write. This guard needs the right to run HDEL. Without that right, Get can return an old value.
 func (f *Fence) Get(ctx context.Context, name string, t fencelock.Token, key string) *goredis.StringCmd {
 	return goredis.NewStringResult(f.get(ctx, name, t, key))
 }
@@ -155,7 +165,8 @@ func (f *Fence) Set(ctx context.Context, name string, t fencelock.Token, key str
 // Loop over a long ARGV, because Lua's unpack fails at about 8,000 values.
 //
 // If the script fails, Redis keeps what it has written until then. Such a script does not count as the one write that
-// [Fence.Strict] allows.
+// [Fence.Strict] allows. A script that only reads does count, so with Strict, read and write in one
+// script.
 func (f *Fence) Do(ctx context.Context, name string, t fencelock.Token, script string, keys []string, args ...any) (any, error) {
 	text := strings.Replace(fenceLua, "  return redis.call('SET', KEYS[1], ARGV[1])\n", script+"\n", 1)
 	return f.write(ctx, redisnode.NewScript(text), name, t, keys, spread(args))

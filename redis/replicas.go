@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -58,7 +59,19 @@ func (d *driver) run(ctx context.Context, c redisnode.Call) redisnode.Result {
 	if d.replicas.n == 0 {
 		return d.node.Run(ctx, c)
 	}
-	return d.node.RunAndWait(ctx, c, d.replicas.n, d.replicas.timeout)
+	res := d.node.RunAndWait(ctx, c, d.replicas.n, d.replicas.timeout)
+	// Only a grant needs replicas. Every other error stays: it may come from a repetition by the
+	// client, which may have got the lock.
+	if reply, ok := res.Value.(string); ok && !strings.HasPrefix(reply, replyGranted) && isWaitOnReplica(res.Err) {
+		res.Err = nil
+	}
+	return res
+}
+
+// isWaitOnReplica reports whether the server has become a replica before or during a WAIT.
+func isWaitOnReplica(err error) bool {
+	text := redisnode.ServerText(err)
+	return strings.HasPrefix(text, "WAIT cannot be used with replica") || strings.HasPrefix(text, "UNBLOCKED")
 }
 
 // check returns an error if too few replicas have confirmed a grant. The engine then releases the lock.
