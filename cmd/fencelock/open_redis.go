@@ -8,11 +8,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"maps"
-	"net"
-	"os"
 	"strconv"
 	"strings"
-	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -142,22 +139,12 @@ func openSentinel(a address, opts []fencelock.Option) (backend, error) {
 	if err := a.only(); err != nil {
 		return backend{}, err
 	}
-	o.Dialer = sentinelDialer(o.TLSConfig)
-	return onRedis(goredis.NewFailoverClient(o), opts)
-}
-
-// sentinelDialer returns a dialer whose timeout does not match context.DeadlineExceeded. go-redis
-// 9.7.3 would take that for the end of its ctx, and not ask the next sentinel.
-func sentinelDialer(encryption *tls.Config) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	// This is the default of go-redis. It includes the TLS handshake, for which 2 s can be too short.
-	dial := goredis.NewDialer(&goredis.Options{DialTimeout: 5 * time.Second, TLSConfig: encryption})
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, network, addr)
-		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			return nil, &net.OpError{Op: "dial", Net: network + " " + addr, Err: os.ErrDeadlineExceeded}
-		}
-		return conn, err
+	dialer := &sentinelDialer{
+		connect:   goredis.NewDialer(&goredis.Options{DialTimeout: redisDialTimeout, TLSConfig: o.TLSConfig}),
+		sentinels: o.SentinelAddrs,
 	}
+	o.Dialer = dialer.dial
+	return onRedis(goredis.NewFailoverClient(o), opts)
 }
 
 func openRedlock(a address, opts []fencelock.Option) (backend, error) {
