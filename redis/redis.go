@@ -25,6 +25,10 @@
 // release is lost, or later than the client's ReadTimeout, and the server has forgotten the release
 // when it is repeated, Release reports a loss that did not happen.
 //
+// A former primary may lack a lock that the new one has. So a renewal that reaches a server that
+// refuses writes reports no loss if an exclusive lock is missing there. It does report the loss if
+// the lock has another holder, or if a shared lock is missing.
+//
 // There are two limits for shared locks. First, a failover can lose the end of a shared lock together with the next,
 // exclusive grant. Then others may join the shared lock again and get its old token, and a fence admits late writes of
 // the exclusive holder. Second, if the server forbids subscriptions, those who share a lock do not wait for somebody who
@@ -87,6 +91,12 @@ import (
 // Its hooks see every command, and must wrap errors with %w. The commands are EVALSHA and EVAL, and
 // a PING before the first one and after an outage. Only a [Fence] always gives them the values of
 // the caller's ctx, so a hook must not derive the keys of a Locker or a token source from ctx.
+//
+// After a failover behind one address, idle connections still lead to the former primary. A call
+// that gets READONLY is repeated until they are used up, or only once if a wrapper hides the client's
+// PoolStats. If the address itself leads to a replica, the call then fails. With MinIdleConns, every
+// call to a replica goes through these repeats, and an Acquire whose deadline passes first reports
+// only the deadline.
 type Client interface {
 	Process(ctx context.Context, cmd goredis.Cmder) error
 	Pipeline() goredis.Pipeliner

@@ -248,7 +248,7 @@ stored under --prefix. etcd, ZooKeeper and Kubernetes need nothing, so it does n
 docs/upgrading.md says when you must stop the old processes first.`
 
 const aboutPrune = `Deletes the rows of locks that nobody has used for a week, and prints the number of names. It
-may run at any time, and covers all prefixes. Run it now and then if you lock names that are used
-only once, such as order numbers.
+covers all prefixes. Run it now and then if you lock names that are used only once, such as order
+numbers. On MySQL, run it when no long transaction holds a lock, or leases can expire meanwhile.
 
 It never deletes a fence, because a forgotten fence admits any token.`
