@@ -33,7 +33,9 @@ func ExampleMinHold_backgroundJob() {
 		jobs <- token
 		return nil
 	}
-	export := func(ctx context.Context, token fencelock.Token) error { return fence.Admit(ctx, "export/7", token) }
+	export := func(ctx context.Context, token fencelock.Token) error {
+		return fence.Write(ctx, "export/7", token, func() error { return nil }) // stores the export
+	}
 
 	request := func(locker fencelock.Locker) error {
 		// In the request. enqueue stores the token with the job.
