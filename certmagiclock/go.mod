@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/fencelock/fencelock => ..
 
 require (
-	github.com/caddyserver/certmagic v0.25.4 // the newest version that works with Go 1.25
+	github.com/caddyserver/certmagic v0.25.4
 	github.com/fencelock/fencelock v0.0.0-20261227093543-6047859b25f7
 	github.com/redis/go-redis/v9 v9.7.3
 	github.com/stretchr/testify v1.11.1

@@ -4,7 +4,6 @@ go 1.26.0
 
 replace github.com/fencelock/fencelock => ../..
 
-// The newest versions that work with Go 1.25.
 require (
 	github.com/fencelock/fencelock v0.0.0-00010101000000-000000000000
 	github.com/gofiber/fiber/v2 v2.52.16

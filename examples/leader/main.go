@@ -49,8 +49,8 @@ func run(ctx context.Context, url string) error {
 	defer func() { // leaves the server's queue before the process exits
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
-		if failure := locker.Close(closing); failure != nil {
-			log.Print(failure)
+		if err := locker.Close(closing); err != nil {
+			log.Print(err)
 		}
 	}()
 	fence, err := redis.NewFence(client)

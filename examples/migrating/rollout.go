@@ -41,9 +41,9 @@ func withBoth(ctx context.Context, takeOld oldLocker, locker fencelock.Locker, n
 		}
 		defer old.release(context.WithoutCancel(ctx))
 		err = fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
-			if failure := old.extend(ctx); failure != nil { // it may have expired while we waited
+			if err := old.extend(ctx); err != nil { // it may have expired while we waited
 				again = true // release both locks, and start again
-				return fmt.Errorf("extending the old lock %q: %w", name, failure)
+				return fmt.Errorf("extending the old lock %q: %w", name, err)
 			}
 			return work(ctx, token)
 		}, opts...)

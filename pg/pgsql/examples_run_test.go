@@ -15,8 +15,8 @@ func TestExamples(t *testing.T) {
 	t.Setenv("DATABASE_URL", db.URL())
 	db.Exec("CREATE TABLE stock (item varchar(9) PRIMARY KEY, units int)")
 	db.Exec("INSERT INTO stock VALUES ('mug', 2)")
-	db.Exec("CREATE TABLE invoices (id text PRIMARY KEY, total int, paid int)")
-	db.Exec("INSERT INTO invoices VALUES ('2026-11', 100, 0)")
+	db.Exec("CREATE TABLE invoices (id bigint PRIMARY KEY, total int, paid int)")
+	db.Exec("INSERT INTO invoices VALUES (7, 100, 0)")
 	db.Exec("GRANT ALL ON stock, invoices TO PUBLIC")
 
 	require.Empty(t, testlock.Printed(t, Example))
