@@ -151,6 +151,7 @@ func TestEveryScriptOfRedisRuns(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, fence.Admit(ctx, "n", 2))
 	require.NoError(t, fence.Set(ctx, "n", 2, "data", "x"))
+	require.Equal(t, "x", fence.Get(ctx, "n", 2, "data").Val(), "with a token that is already admitted")
 	require.ErrorIs(t, fence.Set(ctx, "n", 1, "data", "late"), fencelock.ErrStale)
 	seen.requireAll(t, "redis")
 }
