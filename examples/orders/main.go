@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -29,7 +30,7 @@ import (
 
 // Order is a row of the table orders.
 type Order struct {
-	ID    string
+	ID    int64 `gorm:"autoIncrement:false"`
 	Total int64
 }
 
@@ -93,7 +94,13 @@ func serve(ctx context.Context) (err error) {
 }
 
 func (s service) handle(w http.ResponseWriter, r *http.Request) {
-	order, err := s.addItem(r.Context(), r.PathValue("id"))
+	// Parse the id first. As text, 42 and 042 would be two locks for one row.
+	id, err := strconv.ParseInt(r.PathValue("id"), 10, 64)
+	if err != nil || id <= 0 { // for 0, GORM would find any order
+		http.Error(w, "the id must be a positive integer", http.StatusBadRequest)
+		return
+	}
+	order, err := s.addItem(r.Context(), id)
 	lost, _ := errors.AsType[*fencelock.LostError](err)
 	switch {
 	case err == nil, lost != nil && lost.Finished:
@@ -109,16 +116,16 @@ func (s service) handle(w http.ResponseWriter, r *http.Request) {
 
 // addItem keeps no transaction open while it waits for the price. If the process is paused meanwhile
 // and another one takes over, the fence refuses the write.
-func (s service) addItem(ctx context.Context, id string) (order Order, err error) {
-	name := "orders/" + id
+func (s service) addItem(ctx context.Context, id int64) (order Order, err error) {
+	name := fmt.Sprint("orders/", id)
 	err = fencelock.WithLock(ctx, s.locker, name, func(ctx context.Context, token fencelock.Token) error {
 		read := func(tx *gorm.DB) error { return tx.FirstOrCreate(&order, Order{ID: id}).Error }
-		if failure := s.fenced(ctx, name, token, read); failure != nil {
-			return failure
+		if err := s.fenced(ctx, name, token, read); err != nil {
+			return err
 		}
-		price, failure := askPrice(ctx, order.Total)
-		if failure != nil {
-			return failure
+		price, err := askPrice(ctx, order.Total)
+		if err != nil {
+			return err
 		}
 		order.Total += price
 		return s.fenced(ctx, name, token, func(tx *gorm.DB) error { return tx.Save(&order).Error })

@@ -119,3 +119,15 @@ func TestTermCancelsTheRequestsAndFreesTheirLocks(t *testing.T) {
 	require.True(t, state.Success(), state)
 	require.Empty(t, db.Strings(held))
 }
+
+func TestAnOrderHasOneLockHoweverItsIDIsSpelled(t *testing.T) {
+	db := testserver.StartPostgres(t)
+	p := start(t, db, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, 1) })
+	require.Equal(t, "200 1", p.addItem("42"))
+	require.Equal(t, "200 2", p.addItem("042"))
+	for _, id := range []string{"0", "-1", "42x", "9223372036854775808"} {
+		require.Regexp(t, `^400 `, p.addItem(id))
+	}
+	require.Equal(t, []string{"fencelock/orders/42"}, db.Strings("SELECT name FROM fencelock_fences"))
+	require.Equal(t, []string{"bigint"}, db.Strings("SELECT pg_typeof(id)::text FROM orders"))
+}
