@@ -26,6 +26,12 @@ func (t Token) String() string { return strconv.FormatInt(int64(t), 10) }
 //
 // Locks are not re-entrant. A goroutine that acquires a lock that it already holds waits for
 // itself.
+//
+// Names are compared byte by byte, and a database may not do that with its keys: "42" and "042", or
+// "a7" and "A7", can be two locks for one row. So build a name from a parsed or stored id, and never
+// from the text of a request; see [docs/mistakes.md#two-spellings-of-an-id].
+//
+// [docs/mistakes.md#two-spellings-of-an-id]: https://github.com/fencelock/fencelock/blob/main/docs/mistakes.md#two-spellings-of-an-id
 type Locker interface {
 	// Acquire waits until it gets the lock name. The wait ends when ctx ends or when the time set
 	// by [Wait] is over. Neither of them limits how long the lock can be held: it is renewed in the

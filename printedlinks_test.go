@@ -7,23 +7,35 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// printedLinks are in the errors, findings and help texts of releases. Those programs keep running,
+// printedLinks are in the errors, findings, help texts and comments of releases. Those stay in use,
 // so add to this list, and never remove from it.
 var printedLinks = []string{
 	"docs/consensus.md#a-full-database",
+	"docs/fencing.md#a-fixed-number-of-names",
+	"docs/fencing.md#deleting-data",
+	"docs/mistakes.md#a-pooled-ctx",
+	"docs/mistakes.md#two-spellings-of-an-id",
 	"docs/mysql.md#a-missing-replica",
+	"docs/mysql.md#after-a-failover",
 	"docs/mysql.md#durability",
 	"docs/mysql.md#replicas",
 	"docs/mysql.md#the-binary-log",
+	"docs/mysql.md#transactions",
 	"docs/postgres.md#a-missing-standby",
 	"docs/postgres.md#durability",
+	"docs/postgres.md#idle-transactions",
 	"docs/postgres.md#standbys",
 	"docs/production.md",
 	"docs/redis.md#a-failed-rewrite",
+	"docs/redis.md#many-calls-at-once",
 	"docs/redis.md#persistence",
 	"docs/redis.md#set-up-the-server",
 	"docs/redlock.md",
 	"docs/s3.md",
+	"docs/sql.md#a-token-in-the-row",
+	"docs/sql.md#changing-the-way",
+	"docs/sql.md#if-two-ways-meet",
+	"docs/sql.md#work-that-takes-several-transactions",
 	"docs/upgrading.md",
 }
 

@@ -23,6 +23,9 @@ func openService(file string) (service, error) {
 	if err != nil {
 		return service{}, err
 	}
+	// SQLite compares this key byte by byte, as a Locker compares names. Other databases may not; see
+	// docs/mistakes.md#two-spellings-of-an-id.
+	//
 	// The row of a missing document has only a token, and its body is NULL.
 	_, err = db.Exec(`CREATE TABLE documents (id TEXT PRIMARY KEY, body TEXT, fence_token BIGINT NOT NULL)`)
 	return service{db}, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 
 	"github.com/uptrace/bun"
 
@@ -11,13 +12,13 @@ import (
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
-type invoice struct {
-	ID    string `bun:",pk"`
+type cart struct {
+	ID    int64 `bun:",pk"`
 	Total int64
 }
 
-func loadWithBun(ctx context.Context, db *bun.DB, v *invoice, token fencelock.Token) error {
-	return pgsql.WithFence(ctx, db.DB, "invoices/"+v.ID, token, func(tx *sql.Tx) error {
+func loadWithBun(ctx context.Context, db *bun.DB, v *cart, token fencelock.Token) error {
+	return pgsql.WithFence(ctx, db.DB, fmt.Sprint("carts/", v.ID), token, func(tx *sql.Tx) error {
 		err := db.NewSelect().Conn(tx).Model(v).WherePK().Scan(ctx)
 		if errors.Is(err, sql.ErrNoRows) {
 			return nil // commit the admission
@@ -26,8 +27,8 @@ func loadWithBun(ctx context.Context, db *bun.DB, v *invoice, token fencelock.To
 	})
 }
 
-func saveWithBun(ctx context.Context, db *bun.DB, v *invoice, token fencelock.Token) error {
-	return pgsql.WithFence(ctx, db.DB, "invoices/"+v.ID, token, func(tx *sql.Tx) error {
+func saveWithBun(ctx context.Context, db *bun.DB, v *cart, token fencelock.Token) error {
+	return pgsql.WithFence(ctx, db.DB, fmt.Sprint("carts/", v.ID), token, func(tx *sql.Tx) error {
 		_, err := db.NewInsert().Conn(tx).Model(v).On("CONFLICT (id) DO UPDATE").Exec(ctx)
 		return err
 	})

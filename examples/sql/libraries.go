@@ -3,6 +3,7 @@ package sql
 import (
 	"context"
 	"database/sql"
+	"fmt"
 
 	"github.com/jmoiron/sqlx"
 	"gorm.io/gorm"
@@ -18,6 +19,8 @@ func newSQLLocker(ctx context.Context, db *sql.DB) (*pgsql.Locker, error) {
 	return pgsql.NewLease(db, schema)
 }
 
+type invoice struct{ ID, Total int64 }
+
 // inGORM turns fn into the function of WithTxLock or WithFence.
 func inGORM(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) func(*sql.Tx) error {
 	return func(tx *sql.Tx) error {
@@ -27,15 +30,15 @@ func inGORM(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) func(*sql
 	}
 }
 
-func addWithGORM(ctx context.Context, db *gorm.DB, id string, amount int64) error {
+func addWithGORM(ctx context.Context, db *gorm.DB, id, amount int64) error {
 	pool, err := db.DB()
 	if err != nil {
 		return err
 	}
-	return pgsql.WithTxLock(ctx, pool, "invoices/"+id, inGORM(ctx, db, func(tx *gorm.DB) error {
+	return pgsql.WithTxLock(ctx, pool, fmt.Sprint("invoices/", id), inGORM(ctx, db, func(tx *gorm.DB) error {
 		var v invoice
-		if failure := tx.First(&v, "id = ?", id).Error; failure != nil {
-			return failure
+		if err := tx.First(&v, "id = ?", id).Error; err != nil {
+			return err
 		}
 		return tx.Model(&v).Update("total", v.Total+amount).Error
 	}))

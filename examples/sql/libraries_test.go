@@ -2,9 +2,9 @@ package sql
 
 import (
 	"context"
-	"crypto/rand"
 	"database/sql"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"testing"
 
@@ -41,9 +41,10 @@ func writeWithRecipes(t *testing.T, config *gorm.Config) {
 	require.NoError(t, orm.AutoMigrate(&invoice{}))
 	db := sqlx.NewDb(pool, "pgx")
 
+	var committed []int64
 	// Each function adds an invoice, reads it back, and then returns result.
-	for library, add := range map[string]func(id string, result error) func(*sql.Tx) error{
-		"GORM": func(id string, result error) func(*sql.Tx) error {
+	for library, add := range map[string]func(id int64, result error) func(*sql.Tx) error{
+		"GORM": func(id int64, result error) func(*sql.Tx) error {
 			return inGORM(ctx, orm, func(tx *gorm.DB) error {
 				require.NoError(t, tx.Transaction(func(nested *gorm.DB) error { return nested.Create(&invoice{id, 1}).Error }))
 				require.NoError(t, tx.Save(&invoice{id, 2}).Error)
@@ -53,7 +54,7 @@ func writeWithRecipes(t *testing.T, config *gorm.Config) {
 				return result
 			})
 		},
-		"sqlx": func(id string, result error) func(*sql.Tx) error {
+		"sqlx": func(id int64, result error) func(*sql.Tx) error {
 			return inSqlx(db, func(tx *sqlx.Tx) error {
 				query, args, failure := db.BindNamed("INSERT INTO invoices VALUES (:id, :total)", invoice{id, 2})
 				require.NoError(t, failure)
@@ -65,22 +66,24 @@ func writeWithRecipes(t *testing.T, config *gorm.Config) {
 			})
 		},
 	} {
-		require.NoError(t, pgsql.WithFence(ctx, pool, library, 5, add(library, nil)))
-		require.ErrorIs(t, pgsql.WithFence(ctx, pool, library, 5, add("undone", errUndo)), errUndo)
-		require.ErrorIs(t, pgsql.WithFence(ctx, pool, library, 4, add("stale", nil)), fencelock.ErrStale)
-		require.NoError(t, pgsql.WithTxLock(ctx, pool, "locked", add(library+" locked", nil)))
-		require.ErrorIs(t, pgsql.WithTxLock(ctx, pool, "locked", add("undone", errUndo)), errUndo)
+		fenced, locked, refused := rand.Int64(), rand.Int64(), rand.Int64()
+		committed = append(committed, fenced, locked)
+		require.NoError(t, pgsql.WithFence(ctx, pool, library, 5, add(fenced, nil)))
+		require.ErrorIs(t, pgsql.WithFence(ctx, pool, library, 5, add(refused, errUndo)), errUndo)
+		require.ErrorIs(t, pgsql.WithFence(ctx, pool, library, 4, add(refused, nil)), fencelock.ErrStale)
+		require.NoError(t, pgsql.WithTxLock(ctx, pool, "locked", add(locked, nil)))
+		require.ErrorIs(t, pgsql.WithTxLock(ctx, pool, "locked", add(refused, errUndo)), errUndo)
 	}
-	var ids []string
+	var ids []int64
 	require.NoError(t, orm.Model(&invoice{}).Pluck("id", &ids).Error, "the *gorm.DB itself is not bound to a transaction")
-	require.ElementsMatch(t, []string{"GORM", "GORM locked", "sqlx", "sqlx locked"}, ids)
+	require.ElementsMatch(t, committed, ids)
 
 	var adding sync.WaitGroup
 	for range 20 {
-		adding.Go(func() { assert.NoError(t, addWithGORM(ctx, orm, "GORM locked", 1)) })
+		adding.Go(func() { assert.NoError(t, addWithGORM(ctx, orm, ids[0], 1)) })
 	}
 	adding.Wait()
-	require.Equal(t, []string{"22"}, server.Strings("SELECT total FROM invoices WHERE id = 'GORM locked'"))
+	require.Equal(t, []string{"22"}, server.Strings("SELECT total FROM invoices WHERE id = $1", ids[0]))
 }
 
 func TestGORMSurvivesFaults(t *testing.T) {
@@ -91,7 +94,7 @@ func TestGORMSurvivesFaults(t *testing.T) {
 		require.NoError(t, err)
 		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
 			return inGORM(ctx, orm, func(tx *gorm.DB) error {
-				require.NoError(t, tx.Create(&invoice{ID: rand.Text()}).Error)
+				require.NoError(t, tx.Create(&invoice{ID: rand.Int64()}).Error)
 				return work(tx.Statement.Context)
 			})
 		})
@@ -104,7 +107,7 @@ func TestSqlxSurvivesFaults(t *testing.T) {
 		_, db := openPostgres(t)
 		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
 			return inSqlx(sqlx.NewDb(db, "pgx"), func(tx *sqlx.Tx) error {
-				tx.MustExecContext(ctx, "INSERT INTO invoices (id) VALUES ($1)", rand.Text())
+				tx.MustExecContext(ctx, "INSERT INTO invoices (id) VALUES ($1)", rand.Int64())
 				return work(ctx)
 			})
 		})

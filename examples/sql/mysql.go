@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
+	"time"
 
 	_ "github.com/go-sql-driver/mysql" // registers the driver
 
@@ -25,24 +27,39 @@ func openMySQL(dsn string) (*sql.DB, *mysql.Locker, error) {
 	return db, locker, nil
 }
 
-// payInvoiceMySQL and addToInvoiceMySQL show two ways. Use only one of them for the same data.
-func payInvoiceMySQL(ctx context.Context, db *sql.DB, locker *mysql.Locker, id string) error {
-	name := "invoices/" + id // of the lock and of the fence
+func addToCartMySQL(ctx context.Context, db *sql.DB, locker fencelock.Locker, id int64, askPrice priceService) error {
+	name := fmt.Sprint("carts/", id) // of the lock and of the fence
 	return fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+		var total int64
+		err := mysql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error {
+			err := tx.QueryRowContext(ctx, `SELECT total FROM carts WHERE id = ?`, id).Scan(&total)
+			if errors.Is(err, sql.ErrNoRows) {
+				return nil // a new cart; after an error, the fence would forget our token
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		price, err := askPrice(ctx, total) // no transaction is open
+		if err != nil {
+			return err
+		}
 		return mysql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error {
-			_, err := tx.ExecContext(ctx, `UPDATE invoices SET paid = total WHERE id = ?`, id)
+			_, err := tx.ExecContext(ctx, `INSERT INTO carts (id, total) VALUES (?, ?)
+				ON DUPLICATE KEY UPDATE total = ?`, id, total+price, total+price)
 			return err
 		})
 	})
 }
 
-func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id string, amount int64) error {
-	return mysql.WithTxLock(ctx, db, "invoices/"+id, func(tx *sql.Tx) error {
+func addToInvoiceMySQL(ctx context.Context, db *sql.DB, id, amount int64) error {
+	return mysql.WithTxLock(ctx, db, fmt.Sprint("invoices/", id), func(tx *sql.Tx) error {
 		var total int64
 		if err := tx.QueryRowContext(ctx, `SELECT total FROM invoices WHERE id = ?`, id).Scan(&total); err != nil {
 			return err
 		}
 		_, err := tx.ExecContext(ctx, `UPDATE invoices SET total = ? WHERE id = ?`, total+amount, id)
 		return err
-	})
+	}, fencelock.Wait(5*time.Second))
 }

@@ -4,6 +4,7 @@ package sql
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -19,40 +20,50 @@ func newPostgresLocker(ctx context.Context, pool *pgxpool.Pool) (*pg.Locker, err
 	return pg.NewLease(pool)
 }
 
-// payInvoice and addToInvoice show two ways. Use only one of them for the same data.
-func payInvoice(ctx context.Context, pool *pgxpool.Pool, locker *pg.Locker, id string) error {
-	name := "invoices/" + id // of the lock and of the fence
+// priceService returns the price of the next item, which depends on the cart's total so far.
+type priceService func(ctx context.Context, total int64) (price int64, err error)
+
+func addToCart(ctx context.Context, pool *pgxpool.Pool, locker fencelock.Locker, id int64, askPrice priceService) error {
+	name := fmt.Sprint("carts/", id) // of the lock and of the fence
 	return fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+		var total int64
+		err := pg.WithFence(ctx, pool, name, token, func(tx pgx.Tx) error {
+			err := tx.QueryRow(ctx, `SELECT total FROM carts WHERE id = $1`, id).Scan(&total)
+			if errors.Is(err, pgx.ErrNoRows) {
+				return nil // a new cart; after an error, the fence would forget our token
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		price, err := askPrice(ctx, total) // no transaction is open
+		if err != nil {
+			return err
+		}
 		return pg.WithFence(ctx, pool, name, token, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, `UPDATE invoices SET paid = total WHERE id = $1`, id)
+			_, err := tx.Exec(ctx, `INSERT INTO carts (id, total) VALUES ($1, $2)
+				ON CONFLICT (id) DO UPDATE SET total = $2`, id, total+price)
 			return err
 		})
 	})
 }
 
-func findTotal(ctx context.Context, pool *pgxpool.Pool, id string, token fencelock.Token) (total *int64, err error) {
-	err = pg.WithFence(ctx, pool, "invoices/"+id, token, func(tx pgx.Tx) error {
-		failure := tx.QueryRow(ctx, `SELECT total FROM invoices WHERE id = $1`, id).Scan(&total)
-		if errors.Is(failure, pgx.ErrNoRows) {
-			return nil // commit the admission; total stays nil
-		}
-		return failure
-	})
-	return total, err
-}
-
-func deleteInvoice(ctx context.Context, pool *pgxpool.Pool, id string, token fencelock.Token) error {
-	return pg.WithFence(ctx, pool, "invoices/"+id, token, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, `DELETE FROM invoices WHERE id = $1`, id); err != nil {
+// deleteCart deletes a cart and the record of its fence. A paused addToCart could then bring the cart
+// back, so read docs/fencing.md#deleting-data first.
+func deleteCart(ctx context.Context, pool *pgxpool.Pool, id int64, token fencelock.Token) error {
+	name := fmt.Sprint("carts/", id)
+	return pg.WithFence(ctx, pool, name, token, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, `DELETE FROM carts WHERE id = $1`, id); err != nil {
 			return err
 		}
-		_, err := tx.Exec(ctx, `DELETE FROM fencelock_fences WHERE key = sha256($1)`, []byte("fencelock/invoices/"+id))
+		_, err := tx.Exec(ctx, `DELETE FROM fencelock_fences WHERE key = sha256($1)`, []byte("fencelock/"+name))
 		return err
 	})
 }
 
-func addToInvoice(ctx context.Context, pool *pgxpool.Pool, id string, amount int64) error {
-	return pg.WithTxLock(ctx, pool, "invoices/"+id, func(tx pgx.Tx) error {
+func addToInvoice(ctx context.Context, pool *pgxpool.Pool, id, amount int64) error {
+	return pg.WithTxLock(ctx, pool, fmt.Sprint("invoices/", id), func(tx pgx.Tx) error {
 		var total int64
 		if err := tx.QueryRow(ctx, `SELECT total FROM invoices WHERE id = $1`, id).Scan(&total); err != nil {
 			return err

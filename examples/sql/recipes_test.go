@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
@@ -28,24 +27,24 @@ func openPostgres(t *testing.T) (*pgxpool.Pool, *sql.DB) {
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	require.NoError(t, pg.Migrate(t.Context(), pool))
-	_, err = pool.Exec(t.Context(), invoices)
+	_, err = pool.Exec(t.Context(), invoices+";"+carts+";"+orders)
 	require.NoError(t, err)
 	db := stdlib.OpenDBFromPool(pool)
 	t.Cleanup(func() { db.Close() })
 	return pool, db
 }
 
-// onTotal returns a recipe for the total of an invoice. Its SQL has no placeholders, because those
-// differ between the databases.
-func onTotal(db *sql.DB, steps ...recipetest.Step) recipetest.Recipe {
+// onTotal returns a recipe for the column total of a table. Its SQL has no placeholders, because
+// those differ between the databases.
+func onTotal(db *sql.DB, table string, steps ...recipetest.Step) recipetest.Recipe {
 	return recipetest.Recipe{
 		Steps: steps,
 		Insert: func(ctx context.Context, id string, total int64) error {
-			_, err := db.ExecContext(ctx, fmt.Sprintf("INSERT INTO invoices (id, total) VALUES ('%s', %d)", id, total))
+			_, err := db.ExecContext(ctx, fmt.Sprintf("INSERT INTO %s (id, total) VALUES (%s, %d)", table, id, total))
 			return err
 		},
 		Select: func(ctx context.Context, id string) (total int64, err error) {
-			err = db.QueryRowContext(ctx, fmt.Sprintf("SELECT total FROM invoices WHERE id = '%s'", id)).Scan(&total)
+			err = db.QueryRowContext(ctx, fmt.Sprintf("SELECT total FROM %s WHERE id = %s", table, id)).Scan(&total)
 			return total, err
 		},
 	}
@@ -62,7 +61,7 @@ type fencedRow interface {
 func TestATokenInTheRowOnPostgres(t *testing.T) {
 	t.Parallel()
 	pool, db := openPostgres(t)
-	testTokenInTheRow(t, db, func(id string, token fencelock.Token) fencedRow { return pgInvoice{pool, id, token} })
+	testTokenInTheRow(t, db, func(id int64, token fencelock.Token) fencedRow { return pgOrder{pool, id, token} })
 }
 
 // Without clientFoundRows, MySQL counts no row for an UPDATE that finds its row and changes no value.
@@ -71,95 +70,75 @@ func TestATokenInTheRowOnMySQL(t *testing.T) {
 	for _, foundRows := range []bool{false, true} {
 		t.Run(fmt.Sprint("clientFoundRows=", foundRows), func(t *testing.T) {
 			server := testserver.SharedMySQL(t).NewDatabase(t)
-			server.Exec(invoices)
+			server.Exec(orders)
 			config := parseDSN(t, server.DSN())
 			config.ClientFoundRows = foundRows
 			db, err := sql.Open("mysql", config.FormatDSN())
 			require.NoError(t, err)
 			defer db.Close()
-			testTokenInTheRow(t, db, func(id string, token fencelock.Token) fencedRow { return mysqlInvoice{db, id, token} })
+			testTokenInTheRow(t, db, func(id int64, token fencelock.Token) fencedRow { return mysqlOrder{db, id, token} })
 		})
 	}
 }
 
-func testTokenInTheRow(t *testing.T, db *sql.DB, row func(string, fencelock.Token) fencedRow) {
+func testTokenInTheRow(t *testing.T, db *sql.DB, row func(int64, fencelock.Token) fencedRow) {
 	ctx := t.Context()
-	admit := func(h *recipetest.Holder) error { return row(h.ID, h.Token).admit(ctx) }
+	admit := func(h *recipetest.Holder) error { return row(h.Number, h.Token).admit(ctx) }
 	get := func(h *recipetest.Holder) (err error) {
-		h.Read, err = row(h.ID, h.Token).total(ctx)
+		h.Read, err = row(h.Number, h.Token).total(ctx)
 		return err
 	}
-	set := func(h *recipetest.Holder) error { return row(h.ID, h.Token).setTotal(ctx, h.Sum()) }
-	recipe := onTotal(db, admit, get, set)
+	set := func(h *recipetest.Holder) error { return row(h.Number, h.Token).setTotal(ctx, h.Sum()) }
+	recipe := onTotal(db, "orders", admit, get, set)
 
 	t.Run("it survives a paused holder", func(t *testing.T) { require.NoError(t, recipe.Check(ctx)) })
 
 	t.Run("mutants lose updates", func(t *testing.T) {
-		const storeToken = "fence_token = %[1]d WHERE id = '%[2]s' AND fence_token <= %[1]d"
+		const storeToken = "fence_token = %[1]d WHERE id = %[2]s AND fence_token <= %[1]d"
 		setLikeTitle := func(h *recipetest.Holder) error {
-			return row(h.ID, h.Token).update(ctx, fmt.Sprintf("UPDATE invoices SET total = %[3]d, "+storeToken, h.Token, h.ID, h.Sum()))
+			return row(h.Number, h.Token).update(ctx, fmt.Sprintf("UPDATE orders SET total = %[3]d, "+storeToken, h.Token, h.ID, h.Sum()))
 		}
 		admitAndRollBack := func(h *recipetest.Holder) error {
 			tx, err := db.BeginTx(ctx, nil)
 			require.NoError(t, err)
-			_, err = tx.ExecContext(ctx, fmt.Sprintf("UPDATE invoices SET "+storeToken, h.Token, h.ID))
+			_, err = tx.ExecContext(ctx, fmt.Sprintf("UPDATE orders SET "+storeToken, h.Token, h.ID))
 			return errors.Join(err, tx.Rollback())
 		}
-		require.ErrorIs(t, onTotal(db, get, setLikeTitle).Check(ctx), recipetest.ErrLostUpdate)
-		require.ErrorIs(t, onTotal(db, admitAndRollBack, get, setLikeTitle).Check(ctx), recipetest.ErrLostUpdate)
+		require.ErrorIs(t, onTotal(db, "orders", get, setLikeTitle).Check(ctx), recipetest.ErrLostUpdate)
+		require.ErrorIs(t, onTotal(db, "orders", admitAndRollBack, get, setLikeTitle).Check(ctx), recipetest.ErrLostUpdate)
 	})
 
 	t.Run("the write fails after a lost admission", func(t *testing.T) {
-		require.NoError(t, recipe.Insert(ctx, "lost", 100))
-		require.NoError(t, row("lost", 34).admit(ctx))
-		_, err := db.ExecContext(ctx, "UPDATE invoices SET fence_token = 33 WHERE id = 'lost'") // as after a failover
+		require.NoError(t, recipe.Insert(ctx, "1", 100))
+		require.NoError(t, row(1, 34).admit(ctx))
+		_, err := db.ExecContext(ctx, "UPDATE orders SET fence_token = 33 WHERE id = 1") // as after a failover
 		require.NoError(t, err)
-		require.NoError(t, row("lost", 33).setTotal(ctx, 101))
-		require.ErrorContains(t, row("lost", 34).setTotal(ctx, 110), "admission")
+		require.NoError(t, row(1, 33).setTotal(ctx, 101))
+		require.ErrorContains(t, row(1, 34).setTotal(ctx, 110), "admission")
 	})
 
 	t.Run("a step may change no value", func(t *testing.T) {
-		require.NoError(t, recipe.Insert(ctx, "same", 100))
+		require.NoError(t, recipe.Insert(ctx, "2", 100))
 		for range 2 {
-			require.NoError(t, row("same", 33).admit(ctx))
-			require.NoError(t, row("same", 33).setTotal(ctx, 100))
-			require.NoError(t, row("same", 33).setTitle(ctx, "same"))
+			require.NoError(t, row(2, 33).admit(ctx))
+			require.NoError(t, row(2, 33).setTotal(ctx, 100))
+			require.NoError(t, row(2, 33).setTitle(ctx, "same"))
 		}
 	})
 
 	t.Run("a write without a read needs no admission", func(t *testing.T) {
-		require.NoError(t, recipe.Insert(ctx, "a", 100))
-		require.NoError(t, row("a", 10).setTitle(ctx, "first"))
-		require.NoError(t, row("a", 11).setTitle(ctx, "second"))
-		require.Equal(t, &fencelock.StaleError{Name: "a", Have: 10, Want: 11}, row("a", 10).setTitle(ctx, "late"))
+		require.NoError(t, recipe.Insert(ctx, "3", 100))
+		require.NoError(t, row(3, 10).setTitle(ctx, "first"))
+		require.NoError(t, row(3, 11).setTitle(ctx, "second"))
+		require.Equal(t, &fencelock.StaleError{Name: "orders/3", Have: 10, Want: 11}, row(3, 10).setTitle(ctx, "late"))
 		var title string
-		require.NoError(t, db.QueryRowContext(ctx, "SELECT title FROM invoices WHERE id = 'a'").Scan(&title))
+		require.NoError(t, db.QueryRowContext(ctx, "SELECT title FROM orders WHERE id = 3").Scan(&title))
 		require.Equal(t, "second", title)
 	})
 
 	t.Run("a missing row admits nothing", func(t *testing.T) {
-		require.ErrorIs(t, row("none", 33).admit(ctx), pg.ErrNoRow) // which is also mysql.ErrNoRow
+		require.ErrorIs(t, row(4, 33).admit(ctx), pg.ErrNoRow) // which is also mysql.ErrNoRow
 	})
-}
-
-func TestWithFenceSurvivesAPausedHolderAlsoForAMissingRow(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	pool, db := openPostgres(t)
-	recipe := onTotal(db, func(h *recipetest.Holder) error {
-		total, err := findTotal(ctx, pool, h.ID, h.Token)
-		if total != nil {
-			h.Read = *total
-		}
-		return err
-	}, func(h *recipetest.Holder) error {
-		return pg.WithFence(ctx, pool, "invoices/"+h.ID, h.Token, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, "INSERT INTO invoices (id, total) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET total = $2", h.ID, h.Sum())
-			return err
-		})
-	})
-	recipe.Creates = true
-	require.NoError(t, recipe.Check(ctx))
 }
 
 func TestBunSurvivesAPausedHolder(t *testing.T) {
@@ -168,12 +147,12 @@ func TestBunSurvivesAPausedHolder(t *testing.T) {
 	_, pool := openPostgres(t)
 	pool.SetMaxOpenConns(1) // a query outside the fenced transaction gets no connection
 	db := bun.NewDB(pool, pgdialect.New())
-	recipe := onTotal(pool, func(h *recipetest.Holder) error {
-		v := invoice{ID: h.ID}
+	recipe := onTotal(pool, "carts", func(h *recipetest.Holder) error {
+		v := cart{ID: h.Number}
 		err := loadWithBun(ctx, db, &v, h.Token)
 		h.Read = v.Total
 		return err
-	}, func(h *recipetest.Holder) error { return saveWithBun(ctx, db, &invoice{h.ID, h.Sum()}, h.Token) })
+	}, func(h *recipetest.Holder) error { return saveWithBun(ctx, db, &cart{h.Number, h.Sum()}, h.Token) })
 	recipe.Creates = true
 	require.NoError(t, recipe.Check(ctx))
 }

@@ -3,40 +3,41 @@ package sql
 import (
 	"context"
 	"database/sql"
+	"fmt"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/mysql"
 )
 
-type mysqlInvoice struct {
+type mysqlOrder struct {
 	db    *sql.DB
-	id    string
+	id    int64
 	token fencelock.Token
 }
 
 // Step 1: store the token, and commit. From now on, the row refuses all earlier holders.
-func (v mysqlInvoice) admit(ctx context.Context) error {
-	return v.update(ctx, `UPDATE invoices SET fence_token = ? WHERE id = ? AND fence_token <= ?`, v.token, v.id, v.token)
+func (v mysqlOrder) admit(ctx context.Context) error {
+	return v.update(ctx, `UPDATE orders SET fence_token = ? WHERE id = ? AND fence_token <= ?`, v.token, v.id, v.token)
 }
 
 // Step 2: read from the primary. This needs autocommit=1, or it could use an earlier snapshot.
-func (v mysqlInvoice) total(ctx context.Context) (total int64, err error) {
-	err = v.db.QueryRowContext(ctx, `SELECT total FROM invoices WHERE id = ?`, v.id).Scan(&total)
+func (v mysqlOrder) total(ctx context.Context) (total int64, err error) {
+	err = v.db.QueryRowContext(ctx, `SELECT total FROM orders WHERE id = ?`, v.id).Scan(&total)
 	return total, err
 }
 
 // Step 3: write, if the row still has exactly this token.
-func (v mysqlInvoice) setTotal(ctx context.Context, total int64) error {
-	return v.update(ctx, `UPDATE invoices SET total = ? WHERE id = ? AND fence_token = ?`, total, v.id, v.token)
+func (v mysqlOrder) setTotal(ctx context.Context, total int64) error {
+	return v.update(ctx, `UPDATE orders SET total = ? WHERE id = ? AND fence_token = ?`, total, v.id, v.token)
 }
 
 // setTitle needs no other step, but is safe only if the title does not depend on an earlier read.
-func (v mysqlInvoice) setTitle(ctx context.Context, title string) error {
-	return v.update(ctx, `UPDATE invoices SET title = ?, fence_token = ? WHERE id = ? AND fence_token <= ?`,
+func (v mysqlOrder) setTitle(ctx context.Context, title string) error {
+	return v.update(ctx, `UPDATE orders SET title = ?, fence_token = ? WHERE id = ? AND fence_token <= ?`,
 		title, v.token, v.id, v.token)
 }
 
-func (v mysqlInvoice) update(ctx context.Context, statement string, args ...any) error {
+func (v mysqlOrder) update(ctx context.Context, statement string, args ...any) error {
 	tx, err := v.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -51,10 +52,10 @@ func (v mysqlInvoice) update(ctx context.Context, statement string, args ...any)
 		return err
 	}
 	if changed == 0 {
-		const query = `SELECT fence_token FROM invoices WHERE id = ? FOR UPDATE`
+		const query = `SELECT fence_token FROM orders WHERE id = ? FOR UPDATE`
 		var have fencelock.Token
 		if tx.QueryRowContext(ctx, query, v.id).Scan(&have) != nil || have != v.token {
-			return mysql.StaleOrMissing(ctx, tx, v.id, v.token, query, v.id)
+			return mysql.StaleOrMissing(ctx, tx, fmt.Sprint("orders/", v.id), v.token, query, v.id)
 		}
 	}
 	return tx.Commit()

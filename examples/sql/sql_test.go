@@ -20,13 +20,17 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-const invoices = `CREATE TABLE invoices (
-	id          varchar(99) PRIMARY KEY,
-	title       varchar(99) NOT NULL DEFAULT '',
-	total       bigint NOT NULL DEFAULT 0,
-	paid        bigint NOT NULL DEFAULT 0,
-	fence_token bigint NOT NULL DEFAULT 0
-)`
+// Each way has a table of its own: WithTxLock, WithFence, and a token in the row.
+const (
+	invoices = "CREATE TABLE invoices (id bigint PRIMARY KEY, total bigint NOT NULL DEFAULT 0)"
+	carts    = "CREATE TABLE carts (id bigint PRIMARY KEY, total bigint NOT NULL)"
+	orders   = `CREATE TABLE orders (
+		id          bigint PRIMARY KEY,
+		title       varchar(99) NOT NULL DEFAULT '',
+		total       bigint NOT NULL DEFAULT 0,
+		fence_token bigint NOT NULL DEFAULT 0
+	)`
+)
 
 func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	t.Parallel()
@@ -37,33 +41,33 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	locker, err := newPostgresLocker(ctx, pool)
 	require.NoError(t, err)
 	defer locker.Close(ctx)
-	db.Exec(invoices + "; GRANT ALL ON invoices TO fencelock; INSERT INTO invoices (id, total) VALUES ('a', 5), ('b', 0), ('c', 0)")
+	db.Exec(invoices + ";" + carts + "; GRANT ALL ON invoices, carts TO fencelock; INSERT INTO invoices (id, total) VALUES (3, 0)")
 
-	require.NoError(t, payInvoice(ctx, pool, locker, "a"))
-	require.Equal(t, []string{"5"}, db.Strings("SELECT paid FROM invoices WHERE id = 'a'"))
+	require.NoError(t, addToCart(ctx, pool, locker, 1, costs(5)))
+	require.Equal(t, []string{"5"}, db.Strings("SELECT total FROM carts WHERE id = 1"))
 
-	require.NoError(t, pg.WithFence(ctx, pool, "invoices/b", later(), func(pgx.Tx) error { return nil }))
-	require.ErrorIs(t, payInvoice(ctx, pool, locker, "b"), fencelock.ErrStale)
+	require.NoError(t, pg.WithFence(ctx, pool, "carts/2", later(), func(pgx.Tx) error { return nil }))
+	require.ErrorIs(t, addToCart(ctx, pool, locker, 2, costs(5)), fencelock.ErrStale)
 
 	tx, err := pool.Begin(ctx)
 	require.NoError(t, err)
 	defer tx.Rollback(context.Background())
-	_, err = pg.TxLock(ctx, tx, "invoices/c")
+	_, err = pg.TxLock(ctx, tx, "invoices/3")
 	require.NoError(t, err)
-	_, err = tx.Exec(ctx, "UPDATE invoices SET total = 100 WHERE id = 'c'")
+	_, err = tx.Exec(ctx, "UPDATE invoices SET total = 100 WHERE id = 3")
 	require.NoError(t, err)
 	added := make(chan error, 1)
-	go func() { added <- addToInvoice(ctx, pool, "c", 1) }()
+	go func() { added <- addToInvoice(ctx, pool, 3, 1) }()
 	testlock.Eventually(t, func() bool {
 		return len(db.Strings("SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")) == 1
 	}, "the second transaction waits")
 	require.NoError(t, tx.Commit(ctx))
 	require.NoError(t, <-added)
-	require.Equal(t, []string{"101"}, db.Strings("SELECT total FROM invoices WHERE id = 'c'"), "it has read what was written before")
+	require.Equal(t, []string{"101"}, db.Strings("SELECT total FROM invoices WHERE id = 3"), "it has read what was written before")
 
-	require.NoError(t, deleteInvoice(ctx, pool, "b", later()))
-	require.Equal(t, []string{"fencelock/invoices/a"}, db.Strings("SELECT name FROM fencelock_fences"))
-	require.NoError(t, payInvoice(ctx, pool, locker, "b"), "a forgotten fence admits the token that it had refused")
+	require.NoError(t, deleteCart(ctx, pool, 2, later()))
+	require.Equal(t, []string{"fencelock/carts/1"}, db.Strings("SELECT name FROM fencelock_fences"))
+	require.NoError(t, addToCart(ctx, pool, locker, 2, costs(5)), "a forgotten fence admits the token that it had refused")
 
 	const fences = 2000
 	require.NoError(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
@@ -79,33 +83,13 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	require.InDelta(t, 330, size/fences, 60, "the size in docs/fencing.md")
 }
 
-// Between the look-up of a holder and its insert, the previous holder must not get in.
-func TestALookUpThatFindsNothingAdmitsItsToken(t *testing.T) {
+func TestALookUpThatReturnsNoRowsAsAnErrorAdmitsNothing(t *testing.T) {
 	t.Parallel()
-	ctx, db := t.Context(), testserver.SharedPostgres(t).NewDatabase(t)
-	pool, err := pgxpool.New(ctx, db.URL())
-	require.NoError(t, err)
-	defer pool.Close()
-	require.NoError(t, pg.Migrate(ctx, pool))
-	db.Exec(invoices + "; GRANT ALL ON invoices TO fencelock")
-	create := func(id string, token fencelock.Token) error {
-		return pg.WithFence(ctx, pool, "invoices/"+id, token, func(tx pgx.Tx) error {
-			_, failure := tx.Exec(ctx, "INSERT INTO invoices (id, total) VALUES ($1, 7)", id)
-			return failure
-		})
-	}
-
-	require.ErrorIs(t, pg.WithFence(ctx, pool, "invoices/wrong", 2, func(pgx.Tx) error { return pgx.ErrNoRows }), pgx.ErrNoRows)
-	require.NoError(t, create("wrong", 1), "the rollback has undone the admission, as the page warns")
-
-	total, err := findTotal(ctx, pool, "right", 2)
-	require.NoError(t, err)
-	require.Nil(t, total)
-	require.ErrorIs(t, create("right", 1), fencelock.ErrStale)
-	require.NoError(t, create("right", 2))
-	total, err = findTotal(ctx, pool, "right", 2)
-	require.NoError(t, err)
-	require.EqualValues(t, 7, *total)
+	ctx := t.Context()
+	pool, _ := openPostgres(t)
+	require.ErrorIs(t, pg.WithFence(ctx, pool, "carts/7", 2, func(pgx.Tx) error { return pgx.ErrNoRows }), pgx.ErrNoRows)
+	require.NoError(t, pg.WithFence(ctx, pool, "carts/7", 1, func(pgx.Tx) error { return nil }),
+		"the rollback has undone the admission, as the page warns")
 }
 
 func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
@@ -119,34 +103,35 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, err)
 	defer locker.Close(ctx)
 	server.Exec(invoices)
-	server.Exec("INSERT INTO invoices (id, total) VALUES ('a', 5), ('b', 0), ('c', 0)")
+	server.Exec(carts)
+	server.Exec("INSERT INTO invoices (id, total) VALUES (3, 0)")
 
-	require.NoError(t, payInvoiceMySQL(ctx, db, locker, "a"))
-	require.Equal(t, []string{"5"}, server.Strings("SELECT paid FROM invoices WHERE id = 'a'"))
+	require.NoError(t, addToCartMySQL(ctx, db, locker, 1, costs(5)))
+	require.Equal(t, []string{"5"}, server.Strings("SELECT total FROM carts WHERE id = 1"))
 	tx, err := db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	fence, err := mysql.NewFence(tx)
 	require.NoError(t, err)
-	require.NoError(t, fence.Admit(ctx, "invoices/b", later()))
+	require.NoError(t, fence.Admit(ctx, "carts/2", later()))
 	require.NoError(t, tx.Commit())
-	require.ErrorIs(t, payInvoiceMySQL(ctx, db, locker, "b"), fencelock.ErrStale)
+	require.ErrorIs(t, addToCartMySQL(ctx, db, locker, 2, costs(5)), fencelock.ErrStale)
 
 	tx, err = db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	defer tx.Rollback()
-	_, err = mysql.TxLock(ctx, tx, "invoices/c")
+	_, err = mysql.TxLock(ctx, tx, "invoices/3")
 	require.NoError(t, err)
-	_, err = tx.ExecContext(ctx, "UPDATE invoices SET total = 100 WHERE id = 'c'")
+	_, err = tx.ExecContext(ctx, "UPDATE invoices SET total = 100 WHERE id = 3")
 	require.NoError(t, err)
 	added := make(chan error, 1)
-	go func() { added <- addToInvoiceMySQL(ctx, db, "c", 1) }()
+	go func() { added <- addToInvoiceMySQL(ctx, db, 3, 1) }()
 	testlock.Eventually(t, func() bool { return server.Count("Innodb_row_lock_current_waits") > 0 }, "the second transaction waits")
 	require.NoError(t, tx.Commit())
 	require.NoError(t, <-added)
-	require.Equal(t, []string{"101"}, server.Strings("SELECT total FROM invoices WHERE id = 'c'"), "it has read what was written before")
+	require.Equal(t, []string{"101"}, server.Strings("SELECT total FROM invoices WHERE id = 3"), "it has read what was written before")
 
-	server.Exec("DELETE FROM fencelock_fences WHERE lock_key = UNHEX(SHA2('fencelock/invoices/b', 256))") // as in docs/fencing.md
-	require.Equal(t, []string{"fencelock/invoices/a"}, server.Strings("SELECT name FROM fencelock_fences"))
+	server.Exec("DELETE FROM fencelock_fences WHERE lock_key = UNHEX(SHA2('fencelock/carts/2', 256))") // as in docs/fencing.md
+	require.Equal(t, []string{"fencelock/carts/1"}, server.Strings("SELECT name FROM fencelock_fences"))
 }
 
 func parseDSN(t *testing.T, dsn string) *driver.Config {
@@ -175,9 +160,9 @@ func TestTheGrantsAndTheDSNOfTheMySQLPageSuffice(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	defer locker.Close(ctx)
-	require.NoError(t, payInvoiceMySQL(ctx, db, locker, "17"))
-	require.Equal(t, []string{"100"}, server.Strings("SELECT paid FROM invoices"))
-	require.NoError(t, addToInvoiceMySQL(ctx, db, "17", 1))
+	require.NoError(t, addToCartMySQL(ctx, db, locker, 17, costs(100)))
+	require.Equal(t, []string{"100"}, server.Strings("SELECT total FROM carts"))
+	require.NoError(t, addToInvoiceMySQL(ctx, db, 17, 1))
 	require.Equal(t, []string{"101"}, server.Strings("SELECT total FROM invoices"))
 }
 

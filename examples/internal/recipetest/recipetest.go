@@ -8,9 +8,9 @@ package recipetest
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 
 	"github.com/fencelock/fencelock"
@@ -22,6 +22,7 @@ var ErrLostUpdate = errors.New("the value does not match the confirmed updates")
 // Holder is what a holder of the lock remembers between its steps.
 type Holder struct {
 	ID     string // of the value
+	Number int64  // the ID, for a store whose keys are numbers
 	Token  fencelock.Token
 	Read   int64 // set by the step that reads; 0 if the value is missing
 	amount int64
@@ -65,15 +66,16 @@ func (r Recipe) Check(ctx context.Context) error {
 const missing = 0
 
 func (r Recipe) run(ctx context.Context, order string, start int64) error {
-	id := rand.Text()
+	number := rand.Int64()
+	id := fmt.Sprint(number)
 	if start != missing {
 		if err := r.Insert(ctx, id, start); err != nil {
 			return err
 		}
 	}
 	holders := map[rune]*Holder{
-		'A': {ID: id, Token: 33, amount: 1},
-		'B': {ID: id, Token: 34, amount: 10},
+		'A': {ID: id, Number: number, Token: 33, amount: 1},
+		'B': {ID: id, Number: number, Token: 34, amount: 10},
 	}
 	done := map[rune]int{} // steps
 	want, refused := start, false

@@ -1,0 +1,97 @@
+package sql
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/examples/internal/recipetest"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/mem"
+)
+
+// cartJob adds an item to cart 7.
+type cartJob func(context.Context, fencelock.Locker, priceService) error
+
+// cartListings return each listing of the second way, on a new database without carts.
+var cartListings = map[string]func(*testing.T) (*sql.DB, cartJob){
+	"pg": func(t *testing.T) (*sql.DB, cartJob) {
+		pool, db := openPostgres(t)
+		return db, func(ctx context.Context, locker fencelock.Locker, ask priceService) error {
+			return addToCart(ctx, pool, locker, 7, ask)
+		}
+	},
+	"mysql": func(t *testing.T) (*sql.DB, cartJob) {
+		db := openMySQLPage(t)
+		return db, func(ctx context.Context, locker fencelock.Locker, ask priceService) error {
+			return addToCartMySQL(ctx, db, locker, 7, ask)
+		}
+	},
+}
+
+func costs(price int64) priceService {
+	return func(context.Context, int64) (int64, error) { return price, nil }
+}
+
+func memLocker(t *testing.T, server *mem.Server, ttl time.Duration) *mem.Locker {
+	locker, err := mem.New(server, fencelock.TTL(ttl))
+	return testlock.Open(t, locker, err)
+}
+
+func TestAFormerHolderCannotWriteBetweenTheReadAndTheWrite(t *testing.T) {
+	t.Parallel()
+	for name, open := range cartListings {
+		t.Run(name, func(t *testing.T) {
+			ctx, server := testlock.Long(t), mem.NewServer()
+			db, add := open(t)
+			// With this TTL, the former holder does not notice its loss, and its write reaches the fence.
+			former, successor := memLocker(t, server, time.Hour), memLocker(t, server, time.Hour)
+			for _, want := range []int{10, 20} { // the first round finds no row
+				paused, resume, late := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+				go func() {
+					late <- add(ctx, former, func(context.Context, int64) (int64, error) {
+						close(paused)
+						<-resume
+						return 1, nil
+					})
+				}()
+				select {
+				case <-paused:
+				case err := <-late:
+					t.Fatal("the job did not ask for a price:", err)
+				}
+				server.Expire("carts/7")
+				require.NoError(t, add(ctx, successor, func(context.Context, int64) (int64, error) {
+					close(resume)
+					require.ErrorIs(t, <-late, fencelock.ErrStale)
+					return 10, nil
+				}))
+				require.Equal(t, want, queryInt(t, db, "SELECT total FROM carts"))
+			}
+		})
+	}
+}
+
+func TestAddingToACartSurvivesFaults(t *testing.T) {
+	t.Parallel()
+	for name, open := range cartListings {
+		t.Run(name, func(t *testing.T) {
+			recipetest.CheckFaults(t, func(t *testing.T) recipetest.Wrapper {
+				db, add := open(t)
+				server := mem.NewServer()
+				locker := memLocker(t, server, 6*time.Second) // notices a loss sooner
+				return recipetest.Wrapper{
+					Call: func(ctx context.Context, work recipetest.Work) error {
+						return add(ctx, locker, func(ctx context.Context, _ int64) (int64, error) { return 1, work(ctx) })
+					},
+					Results: func() int { return queryInt(t, db, "SELECT COALESCE(MAX(total), 0) FROM carts") },
+					Lose:    func() { server.Expire("carts/7") },
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,30 @@
+package sql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fencelock/fencelock/pg"
+)
+
+func setUp(ctx context.Context, pool *pgxpool.Pool) error {
+	return pg.Migrate(ctx, pool) // at start-up: creates fencelock's tables
+}
+
+func grantCoupon(ctx context.Context, pool *pgxpool.Pool, customer int64) error {
+	return pg.WithTxLock(ctx, pool, fmt.Sprint("coupons/", customer), func(tx pgx.Tx) error { // inside, use only tx
+		var n int
+		if err := tx.QueryRow(ctx, `SELECT count(*) FROM coupons WHERE customer = $1`, customer).Scan(&n); err != nil {
+			return err
+		}
+		if n >= 3 {
+			return errors.New("no coupon is left for this customer")
+		}
+		_, err := tx.Exec(ctx, `INSERT INTO coupons (customer) VALUES ($1)`, customer)
+		return err // nil commits
+	})
+}

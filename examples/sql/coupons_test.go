@@ -1,0 +1,35 @@
+package sql
+
+import (
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+func TestEachCustomerGetsThreeCoupons(t *testing.T) {
+	t.Parallel()
+	ctx, server := testlock.Long(t), testserver.SharedPostgres(t).NewDatabase(t)
+	server.Exec("CREATE TABLE coupons (customer bigint NOT NULL); GRANT ALL ON coupons TO fencelock")
+	var replicas sync.WaitGroup
+	for range 6 {
+		pool, err := pgxpool.New(ctx, server.URL())
+		require.NoError(t, err)
+		t.Cleanup(pool.Close)
+		replicas.Go(func() {
+			assert.NoError(t, setUp(ctx, pool))
+			for customer := range int64(20) {
+				if err := grantCoupon(ctx, pool, customer); err != nil {
+					assert.ErrorContains(t, err, "no coupon is left")
+				}
+			}
+		})
+	}
+	replicas.Wait()
+	require.Len(t, server.Strings("SELECT customer FROM coupons GROUP BY customer HAVING count(*) = 3"), 20)
+}

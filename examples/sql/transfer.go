@@ -1,0 +1,36 @@
+package sql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/mysql"
+)
+
+func transfer(ctx context.Context, db *sql.DB, from, to, amount int64) error {
+	if from == to || amount <= 0 {
+		return errors.New("a transfer needs two different accounts and a positive amount")
+	}
+	names := []string{fmt.Sprint("accounts/", from), fmt.Sprint("accounts/", to)}
+	return mysql.WithTxLocks(ctx, db, names, func(tx *sql.Tx) error {
+		var source, target int64
+		if err := tx.QueryRowContext(ctx, `SELECT balance FROM accounts WHERE id = ?`, from).Scan(&source); err != nil {
+			return err
+		}
+		if err := tx.QueryRowContext(ctx, `SELECT balance FROM accounts WHERE id = ?`, to).Scan(&target); err != nil {
+			return err
+		}
+		if source < amount {
+			return errors.New("insufficient funds")
+		}
+		if _, err := tx.ExecContext(ctx, `UPDATE accounts SET balance = ? WHERE id = ?`, source-amount, from); err != nil {
+			return err
+		}
+		_, err := tx.ExecContext(ctx, `UPDATE accounts SET balance = ? WHERE id = ?`, target+amount, to)
+		return err
+	}, fencelock.Wait(5*time.Second))
+}
