@@ -35,6 +35,7 @@ func (hooks TxLocks) runWithTxLocks(t *testing.T) {
 		"LosesNoUpdateIfANameIsLeased":         txTest.leasedSecondName,
 		"ShutsOutTheFormerHolderOfEachName":    txTest.shutsOutEachFormerHolder,
 		"LetsTheHolderOfALeaseHaveOtherNames":  txTest.stepsAsideForLease,
+		"CallsForOneLeasedNameBlockNoOther":    txTest.stepsAsideWithOneName,
 		"FailsAtOnceInsideWithLock":            txTest.severalInsideWithLock,
 		"AFurtherNameTakesFewRoundTrips":       txTest.roundTripsOfName,
 		"TellsTheOutcomeWhicheverRequestIsCut": txTest.eachRequestIsCut,
@@ -203,6 +204,22 @@ func (t txTest) stepsAsideForLease() {
 	}, "both calls enter a queue")
 	require.NoError(t, t.pool.WithTxLock(t.ctx(), "b", increment))
 	t.requireCount(1)
+}
+
+// Calls for the leased name alone must not keep its turns either. Those for two names would wait
+// behind them, with the turns of the name that the holder needs.
+func (t txTest) stepsAsideWithOneName() {
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer testlock.Release(t, testlock.Acquire(t, t.pool.NewLease(), "b"))
+	for _, names := range [][]string{{"b"}, {"a", "b"}} {
+		for range 4 {
+			all.Go(func() { assert.NoError(t, t.pool.WithTxLocks(t.Context(), names, nothing)) })
+		}
+		for range 5 { // meanwhile, those calls have taken their turns
+			require.NoError(t, t.pool.WithTxLock(t.ctx(), "a", nothing))
+		}
+	}
 }
 
 func (t txTest) severalInsideWithLock() {

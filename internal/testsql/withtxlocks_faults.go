@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -97,7 +98,7 @@ func RegisterTxWorker(
 			_, _ = fmt.Fprintln(out, "inside")
 			_, err := bufio.NewReader(in).ReadString('\n')
 			return err
-		}, idleTimeout(2*time.Second))
+		}, idleTimeout(5*time.Second))
 		_, err = fmt.Fprintf(out, "failed: %t, unknown: %t\n", err != nil, errors.Is(err, sqlkit.ErrCommitUnknown))
 		return err
 	})
@@ -105,6 +106,9 @@ func RegisterTxWorker(
 
 // One process stops in its function, and another one between its two names.
 func (t txTest) stoppedProcess() {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	const rolledBack = "failed: true, unknown: false"
 	names := t.withEarlier(0)
 	args := append([]string{t.url()}, names...)
