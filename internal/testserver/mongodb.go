@@ -27,7 +27,7 @@ func (m *MongoDB) Addr() string { return m.addr }
 func SharedMongoDB(tb testing.TB) *MongoDB {
 	tb.Helper()
 	path := mongod(tb, "mongod")
-	m := share(tb, func(dir string) (*MongoDB, error) { return startMongoDBPrimary(path, dir) })
+	m := share(tb, func(dir string) (sharedMongoDB, error) { return startSharedMongoDB(path, dir) })
 	return &MongoDB{m.lend(tb, "StartMongoDBPrimary"), m.addr}
 }
 
@@ -49,6 +49,13 @@ func StartMongoDB(tb testing.TB, args ...string) *MongoDB {
 func StartOldMongoDB(tb testing.TB) *MongoDB {
 	tb.Helper()
 	m, err := startMongoDB(mongod(tb, "mongod-5.0"), tempDir(tb))
+	return ownMongoDB(tb, m, err)
+}
+
+// StartOldMongoDBPrimary starts a replica set of one member, of the oldest version that we support.
+func StartOldMongoDBPrimary(tb testing.TB) *MongoDB {
+	tb.Helper()
+	m, err := startMongoDBPrimary(mongod(tb, "mongod-5.0"), tempDir(tb))
 	return ownMongoDB(tb, m, err)
 }
 
