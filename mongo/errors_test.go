@@ -3,6 +3,7 @@ package mongo
 import (
 	"context"
 	"errors"
+	"strconv"
 	"testing"
 	"time"
 
@@ -99,4 +100,34 @@ func TestPasswordsAndPrivileges(t *testing.T) {
 	l := open(t, account("service", "find", "insert", "update"))
 	sendEveryRequest(ctx, t, l, "n")
 	testlock.Check(t, l).RequireOnly(t, "unknown collection", "unknown indexes")
+}
+
+// A mongos gives this answer when it has waited in vain for the primary of a shard.
+func TestAcquireWaitsWhileAShardHasNoPrimary(t *testing.T) {
+	var client spy
+	l := open(t, newCollection(t, client.on(shared(t).SetAppName(t.Name()))))
+	failCommands(t, 3, "findAndModify", bson.M{"errorCode": failedToSatisfyReadPreference})
+	testlock.Cycle(t, l, "n")
+	require.Greater(t, len(client.commands()), 4)
+}
+
+func TestWithoutAMajorityOnlyLocksFail(t *testing.T) {
+	skipIfShort(t)
+	const poolSize = 5
+	data := startSetWithArbiter(t)
+	primary, secondaries := data.awaitHealth(t)
+	locks := migrated(t, direct(primary.Addr()).SetMaxPoolSize(poolSize))
+	l := open(t, locks, fencelock.TTL(time.Hour))
+	secondaries[0].Pause()
+	defer secondaries[0].Resume()
+
+	for i := range 4 * poolSize {
+		brief, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		_, err := l.Acquire(brief, strconv.Itoa(i))
+		cancel()
+		require.Error(t, err)
+	}
+	err := locks.Database().Collection("unrelated").FindOne(testlock.Long(t), bson.M{}).Err()
+	require.ErrorIs(t, err, mongo.ErrNoDocuments)
+	require.NoError(t, l.Close(testlock.Long(t)), "no clean-up waits for the majority")
 }

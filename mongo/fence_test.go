@@ -271,3 +271,39 @@ func TestAnIDWithoutAFixedOrderIsRefused(t *testing.T) {
 		admit(t, c, id, 33)
 	}
 }
+
+func TestLoadOrInsertRefusesAFilterThatSelectsADocument(t *testing.T) {
+	ctx, c := t.Context(), newCollection(t, shared(t))
+	admit(t, c, "a", 33)
+	for _, id := range []any{bson.M{"_id": "a"}, &bson.M{"_id": "a"}, map[string]string{"_id": "a"}, bson.D{{Key: "_id", Value: "a"}}} {
+		_, err := LoadOrInsert(ctx, c, id, 34, invoice{}, new(invoice))
+		require.ErrorContains(t, err, "pass only the value of _id", "%#v", id)
+	}
+	n, err := c.CountDocuments(ctx, bson.M{})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, n)
+}
+
+func TestAnIDMayHaveAFieldNamedID(t *testing.T) {
+	ctx, c, id := t.Context(), newCollection(t, shared(t)), bson.M{"_id": "a"}
+	require.NoError(t, admit(t, c, id, 33).Update(ctx, setTotal(1)))
+	admit(t, c, "a", 33)
+
+	var loaded, found invoice
+	_, err := Load(ctx, c, id, 34, &loaded)
+	require.NoError(t, err)
+	require.Equal(t, invoice{1}, loaded)
+	advised := bson.M{"_id._id": bson.M{"$exists": true}} // by docs/upgrading.md
+	require.NoError(t, c.FindOne(ctx, advised).Decode(&found))
+	require.Equal(t, invoice{1}, found)
+
+	admit(t, c, bson.D{{Key: "_id", Value: "a"}, {Key: "version", Value: 2}}, 33)
+	admit(t, c, bson.M{"parent": "a"}, 33)
+}
+
+func TestLoadOrInsertFailsIfItCannotRuleOutAFilter(t *testing.T) {
+	c := newCollection(t, shared(t).SetAppName(t.Name()))
+	failCommands(t, 1, "find", bson.M{"errorCode": unauthorized, "namespace": database + "." + c.Name()})
+	_, err := LoadOrInsert(t.Context(), c, bson.M{"_id": "a"}, 33, invoice{}, new(invoice))
+	require.True(t, hasCode(err, unauthorized), "%v", err)
+}

@@ -3,6 +3,7 @@ package mongo
 import (
 	"context"
 	"crypto/rand"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -133,4 +134,13 @@ func (s *spy) commands() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.sent)
+}
+
+// failCommands makes the shared server fail the next commands of the clients that have the test's
+// name as their appName. The server has one such fail point, so the test must not be parallel.
+func failCommands(t *testing.T, times int, name string, how bson.M) {
+	db, data := connect(t, shared(t)), bson.M{"appName": t.Name(), "failCommands": bson.A{name}}
+	maps.Copy(data, how)
+	admin(t, db, "configureFailPoint", "failCommand", bson.M{"mode": bson.M{"times": times}, "data": data})
+	t.Cleanup(func() { admin(t, db, "configureFailPoint", "failCommand", bson.M{"mode": "off"}) })
 }

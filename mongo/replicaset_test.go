@@ -30,17 +30,22 @@ type members []member
 
 // startReplicaSet starts three members with the default election timeout. A new primary does not
 // catch up, so an election rolls back as much as it may.
-func startReplicaSet(t *testing.T) (all members) {
+func startReplicaSet(t *testing.T) members { return startMembers(t, 3) }
+
+// startSetWithArbiter returns the two members that have data.
+func startSetWithArbiter(t *testing.T) members { return startMembers(t, 2) }
+
+func startMembers(t *testing.T, withData int) (all members) {
 	var config bson.A
 	for id := range 3 {
 		server := testserver.StartMongoDB(t, "--replSet=test")
 		all = append(all, member{server, connect(t, direct(server.Addr())).Client().Database("admin")})
-		config = append(config, bson.M{"_id": id, "host": server.Addr()})
+		config = append(config, bson.M{"_id": id, "host": server.Addr(), "arbiterOnly": id >= withData})
 	}
 	settings := bson.M{"catchUpTimeoutMillis": 0, "catchUpTakeoverDelayMillis": -1}
 	admin(t, all[0].admin, "replSetInitiate", bson.M{"_id": "test", "members": config, "settings": settings}, nil)
-	all.awaitHealth(t)
-	return all
+	all[:withData].awaitHealth(t)
+	return all[:withData]
 }
 
 func (ms members) options() *options.ClientOptions {
