@@ -77,6 +77,17 @@ var fences = map[string]fence{
 		h.Read = v.Total
 		return func() error { return doc.Update(ctx, bson.M{"$set": bson.M{"total": h.Sum()}}) }, err
 	},
+	"a transaction": func(ctx context.Context, invoices *mongo.Collection, h *recipetest.Holder) (func() error, error) {
+		var v invoice
+		doc, err := mongolock.LoadOrInsert(ctx, invoices, h.ID, h.Token, invoice{}, &v)
+		h.Read = v.Total
+		return func() error {
+			return mongolock.WithFence(ctx, []*mongolock.Document{doc}, func(ctx context.Context) error {
+				_, err := invoices.ReplaceOne(ctx, bson.M{"_id": h.ID}, invoice{h.Sum()})
+				return err
+			})
+		}, err
+	},
 	"the recipe":         byHand(load),
 	"the earlier recipe": byHand(earlierLoad),
 }
