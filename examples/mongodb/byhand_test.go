@@ -11,7 +11,24 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// This file has the fence without the module. The collection needs the write concern majority.
+// This file has the fence without the module. For version 1 of the driver, remove "/v2" from the
+// imports. Such code and the module can work on the same documents at the same time. The limits in
+// docs/mongodb.md#the-fence apply, and so do these rules:
+//
+//   - Give the collection the write concern majority. With w:1, a failover can undo an admission or
+//     a confirmed write.
+//   - Call load before you write, and require an equal token. A filter with $lte still matches
+//     after an admission was undone, so an update can be lost. Such a filter also misses a document
+//     that has no fence_token.
+//   - Test MatchedCount. ModifiedCount is also 0 if the document already has the new values.
+//   - Upsert by _id. Concurrent upserts by a field without a unique index can create two documents,
+//     each with its own fence. So can an _id that is a bson.M with several keys, because their
+//     order is random. Use a bson.D or a struct.
+//   - Put the fields that a validator or a unique index needs into $setOnInsert.
+//   - Use $set with single fields. Nothing refuses a change of fence_token, so a $set of a new
+//     fencedInvoice resets the fence to 0.
+//   - Do not use this code in a transaction. MongoDB does not lock a document for a transaction
+//     whose write leaves it unchanged, so a stale holder could still commit.
 
 type fencedInvoice struct {
 	Total int64           `bson:"total"`
