@@ -46,10 +46,7 @@ func (j job) write(ctx context.Context) error {
 // requireEnded checks that the invoices are free, and how many calls of write were stored.
 func (j job) requireEnded(t *testing.T, writes int) {
 	t.Helper()
-	// If a request reused the job's session from the pool, that would abort its transaction.
-	for range 4 {
-		inSession(t, j.invoices)
-	}
+	drainSessions(t, j.invoices)
 	for _, id := range []string{"a", "b"} {
 		require.NoError(t, documents{j.invoices}.Admit(testlock.Long(t), id, 99))
 	}
@@ -58,8 +55,17 @@ func (j job) requireEnded(t *testing.T, writes int) {
 	require.EqualValues(t, writes, n)
 }
 
+// drainSessions takes the recent sessions out of the client's pool. A request that reused one would
+// abort its transaction, and hide that WithFence has left it open.
+func drainSessions(t *testing.T, c *mongo.Collection) {
+	for range 4 {
+		inSession(t, c)
+	}
+}
+
 // isLocked asks with a transaction, which the server refuses instead of letting it wait.
 func isLocked(t *testing.T, c *mongo.Collection, id string) bool {
+	drainSessions(t, c)
 	ctx, session := inSession(t, c)
 	require.NoError(t, session.StartTransaction())
 	defer session.AbortTransaction(ctx)
