@@ -12,9 +12,10 @@ if token ~= claimed then
 else
   -- A former primary may lack the holder's last write, so it must not answer. It refuses this write,
   -- which changes nothing, with READONLY, and the client reconnects. Other refusals, such as
-  -- NOREPLICAS, must not keep a primary from answering a read.
+  -- NOREPLICAS, must not keep a primary from answering a read. Redis 6 puts text before the code.
   local reply = redis.pcall('HDEL', KEYS[1], '')
-  if type(reply) == 'table' and reply.err and string.find(reply.err, '^READONLY') then return reply end
+  local readonly = type(reply) == 'table' and reply.err and string.match(reply.err, 'READONLY %C*')
+  if readonly then return {err = readonly} end
 end
 if KEYS[2] then return {redis.call('GET', KEYS[2])} end
 return {'OK'}

@@ -1,6 +1,8 @@
 package redis_test
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -59,6 +61,21 @@ func TestAFormerPrimaryDoesNotAdmitATokenAgain(t *testing.T) {
 	// These refusals must not hide READONLY.
 	s.Do("CONFIG", "SET", "min-replicas-to-write", "1", "maxmemory", "1")
 	require.ErrorContains(t, fence.Admit(long(t), "n", 7), "READONLY")
+}
+
+// Locks fail on Redis 6, but nothing keeps a user from running a fence there.
+func TestAFormerPrimaryOfRedis6DoesNotAnswerGet(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	dir := t.TempDir()
+	require.NoError(t, os.Symlink(testserver.Binary(t, "run scripts/conda redis-server-6", "redis-server-6"), filepath.Join(dir, "redis-server")))
+	t.Setenv("PATH", dir+string(os.PathListSeparator)+os.Getenv("PATH"))
+	s := testserver.StartRedis(t)
+	fence := newFence(t, dial(t, s.Addr()))
+	require.NoError(t, fence.Set(long(t), "n", 7, "data", "old"))
+	demote(t, s)
+	require.ErrorContains(t, fence.Get(long(t), "n", 7, "data").Err(), ": READONLY ")
 }
 
 func TestAnAdmittedTokenReadsFromAPrimaryWithoutChangingIt(t *testing.T) {
