@@ -68,3 +68,18 @@ func TestAFenceGivesUpOnAReadThatKeepsFailing(t *testing.T) {
 		require.Equal(t, want, sent, failure)
 	}
 }
+
+func TestAFenceReportsAContextThatEndsBetweenTwoReads(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(long(t))
+	defer cancel()
+	fail := grpc.WithChainUnaryInterceptor(func(context.Context, string, any, any, *grpc.ClientConn, grpc.UnaryInvoker, ...grpc.CallOption) error {
+		cancel()
+		return rpctypes.ErrGRPCTimeout
+	})
+	f, err := etcd.NewFence(configured(t, clientv3.Config{Endpoints: one(testserver.SharedEtcd(t)), DialOptions: []grpc.DialOption{fail}}))
+	require.NoError(t, err)
+	err = f.Admit(ctx, "n", 1)
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, err, rpctypes.ErrTimeout)
+}
