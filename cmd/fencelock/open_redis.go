@@ -143,8 +143,11 @@ func openSentinel(a address, opts []fencelock.Option) (backend, error) {
 		connect:   goredis.NewDialer(&goredis.Options{DialTimeout: redisDialTimeout, TLSConfig: o.TLSConfig}),
 		sentinels: o.SentinelAddrs,
 	}
-	o.Dialer = dialer.dial
-	return onRedis(goredis.NewFailoverClient(o), opts)
+	causes := &sentinelCauses{connect: dialer.dial, sentinels: o.SentinelAddrs, last: make(map[string]error)}
+	o.Dialer = causes.dial
+	client := goredis.NewFailoverClient(o)
+	client.AddHook(causes)
+	return onRedis(client, opts)
 }
 
 func openRedlock(a address, opts []fencelock.Option) (backend, error) {

@@ -134,3 +134,17 @@ func TestASlowDialBehindSentinelReportsItsCause(t *testing.T) {
 		assert.NotContains(t, stderr, "does not use TLS", "that is the advice for a timeout")
 	}
 }
+
+func TestUnreachableSentinelsReportTheirCauses(t *testing.T) {
+	t.Parallel()
+	untrusted, _ := serverTLS(t)
+	sentinel := testserver.RedisSentinel(t, testserver.StartRedis(t))
+	first, second := encrypt(t, untrusted, sentinel), encrypt(t, untrusted, sentinel)
+	env := on("rediss+sentinel://" + first + "," + second + "/main")
+	for _, args := range []string{"status --name n", "run --try --name n -- true"} {
+		code, _, stderr := fence(t, env, strings.Fields(args)...).wait()
+		assert.Equal(t, exitUnreachable, code, stderr)
+		assert.Contains(t, stderr, first+": tls: failed to verify certificate", args)
+		assert.Contains(t, stderr, second+": tls: failed to verify certificate", args)
+	}
+}

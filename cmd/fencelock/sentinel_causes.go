@@ -1,0 +1,59 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// sentinelCauses is a dialer and a hook that together say why the dials to the sentinels have
+// failed. go-redis 9.7.3 reports only that all are unreachable, even after a bad certificate.
+type sentinelCauses struct {
+	connect   goredis.DialHook
+	sentinels []string
+
+	mu   sync.Mutex
+	last map[string]error // the result of the last dial to each address
+}
+
+func (c *sentinelCauses) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := c.connect(ctx, network, addr)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last[addr] = err
+	return conn, err
+}
+
+// explain adds the causes only as text, so that they do not change which calls are repeated.
+func (c *sentinelCauses) explain(err error) error {
+	if err == nil || !strings.HasSuffix(err.Error(), "all sentinels specified in configuration are unreachable") {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, addr := range c.sentinels {
+		if cause := c.last[addr]; cause != nil {
+			err = fmt.Errorf("%w; %s: %s", err, addr, cause.Error())
+		}
+	}
+	return err
+}
+
+func (c *sentinelCauses) DialHook(next goredis.DialHook) goredis.DialHook {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := next(ctx, network, addr)
+		return conn, c.explain(err)
+	}
+}
+
+func (*sentinelCauses) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+
+func (*sentinelCauses) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return next
+}
