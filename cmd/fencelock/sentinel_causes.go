@@ -4,9 +4,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net"
-	"strings"
 	"sync"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -30,9 +31,10 @@ func (c *sentinelCauses) dial(ctx context.Context, network, addr string) (net.Co
 	return conn, err
 }
 
-// explain adds the causes only as text, so that they do not change which calls are repeated.
+// explain must not change which calls the client repeats. So it adds the causes only as text, and
+// leaves errors of the network alone, which have a cause already.
 func (c *sentinelCauses) explain(err error) error {
-	if err == nil || !strings.HasSuffix(err.Error(), "all sentinels specified in configuration are unreachable") {
+	if _, network := errors.AsType[net.Error](err); err == nil || network || errors.Is(err, io.EOF) {
 		return err
 	}
 	c.mu.Lock()
