@@ -13,7 +13,7 @@ require (
 	github.com/alicebob/miniredis/v2 v2.40.0
 	github.com/aws/aws-sdk-go-v2 v1.51.1
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.2
-	github.com/fencelock/fencelock v0.0.0-20261228131134-83a7d7943275
+	github.com/fencelock/fencelock v0.0.0-20261229041950-495735d80385
 	github.com/fencelock/fencelock/mongo v0.0.0-00010101000000-000000000000
 	github.com/fencelock/fencelock/otel v0.0.0-00010101000000-000000000000
 	github.com/fencelock/fencelock/s3 v0.0.0-00010101000000-000000000000
