@@ -17,7 +17,7 @@ local counter, previousHolder, reader, silent = unpack(redis.call('HMGET', state
 -- keeps no other reader out.
 local ours = owner == attempt or owner and owner == reader
 local borrowed = ours and owner ~= attempt
-if value and not shared and not ours then return 'held ' .. redis.call('PTTL', lock) .. ' ' .. value end
+if value and not shared and not ours then return deposed(state) or 'held ' .. redis.call('PTTL', lock) .. ' ' .. value end
 
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
@@ -51,7 +51,7 @@ for _, e in ipairs(redis.call('LRANGE', queue, 0, -1)) do
       redis.call('LREM', queue, 1, e)
       redis.call('HDEL', state, 'silent')
     else
-      return 'held ' .. redis.call('PTTL', lock) .. ' ' .. value
+      return 'held ' .. redis.call('PTTL', lock) .. ' ' .. value -- a former primary has refused the write in isFrozen
     end
   end
 end
