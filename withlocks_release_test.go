@@ -1,0 +1,147 @@
+package fencelock_test
+
+import (
+	"context"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/mem"
+)
+
+func numberedNames(n int) (names []string) {
+	for i := range n {
+		names = append(names, strconv.Itoa(i))
+	}
+	return names
+}
+
+// With the short TTL, the other locks expire while the first release waits.
+func TestASilentServerDelaysWithLocksOnlyOnce(t *testing.T) {
+	for _, ttl := range []time.Duration{3 * time.Second, 30 * time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			locker, start := newLocker(server, fencelock.TTL(ttl)), time.Now()
+			err := fencelock.WithLocks(t.Context(), locker, numberedNames(40), func(context.Context, []fencelock.Token) error {
+				server.Pause()
+				return nil
+			})
+			took := time.Since(start)
+			server.Resume()
+			time.Sleep(10 * time.Second)
+			held := server.Held()
+			require.NoError(t, locker.Close(t.Context()))
+
+			require.NoError(t, err, ttl)
+			require.LessOrEqual(t, took, 5*time.Second, ttl)
+			require.Empty(t, held, "the releases go on in the background")
+		})
+	}
+}
+
+func TestASilentServerHidesNoLossFromBeforeTheEndOfTheFunction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := newLocker(server)
+		err := fencelock.WithLocks(t.Context(), locker, []string{"a", "b", "c"}, func(ctx context.Context, _ []fencelock.Token) error {
+			server.Expire("a") // its release comes last
+			<-ctx.Done()
+			server.Pause()
+			return nil
+		})
+		server.Resume()
+		require.NoError(t, locker.Close(t.Context()))
+
+		var lost *fencelock.LostError
+		require.ErrorAs(t, err, &lost)
+		require.Equal(t, "a", lost.Name)
+		require.True(t, lost.Finished)
+	})
+}
+
+// distant is a Locker whose releases take a second each. It counts those that overlap.
+type distant struct {
+	fencelock.Locker
+	running, overlaps atomic.Int64
+}
+
+func (d *distant) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	lock, err := d.Locker.Acquire(ctx, name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return distantLock{lock, d}, nil
+}
+
+type distantLock struct {
+	fencelock.Lock
+	locker *distant
+}
+
+func (l distantLock) Release(ctx context.Context) error {
+	if l.locker.running.Add(1) > 1 {
+		l.locker.overlaps.Add(1)
+	}
+	defer l.locker.running.Add(-1)
+	time.Sleep(time.Second)
+	return l.Lock.Release(ctx)
+}
+
+// The process may exit as soon as WithLocks has returned.
+func TestWithLocksWaitsForAllReleasesThatAreAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := &distant{Locker: newLocker(server)}
+		require.NoError(t, fencelock.WithLocks(t.Context(), locker, numberedNames(40), nothing))
+		require.Empty(t, server.Held())
+		require.Zero(t, locker.overlaps.Load())
+	})
+}
+
+// Side by side, they would take all connections of a SQL pool when the server comes back.
+func TestTheReleasesInTheBackgroundRunInTurnEvenAfterAPanic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := &distant{Locker: newLocker(server, fencelock.TTL(time.Hour))}
+		require.Panics(t, func() {
+			_ = fencelock.WithLocks(t.Context(), locker, numberedNames(40), func(context.Context, []fencelock.Token) error {
+				server.Pause()
+				panic("a bug")
+			})
+		})
+		server.Resume()
+		time.Sleep(time.Minute)
+		require.Empty(t, server.Held())
+		require.Zero(t, locker.overlaps.Load())
+	})
+}
+
+func TestTheReleasesInTheBackgroundKeepMinHoldOnlyAfterTheFunction(t *testing.T) {
+	for _, called := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			locker, names, want := newLocker(server), []string{"a", "b", "c", "z"}, []string{"a", "b", "c", "z"}
+			if !called {
+				server.Steal("z", time.Hour)
+				want = []string{"z"}
+			}
+			acquired := 0
+			pauseAtLast := func() {
+				if acquired++; acquired == len(names) {
+					server.Pause()
+				}
+			}
+			err := fencelock.WithLocks(t.Context(), slow{locker, pauseAtLast}, names, nothing,
+				fencelock.Wait(0), fencelock.MinHold(time.Hour))
+			require.Equal(t, called, err == nil, err)
+			server.Resume()
+			time.Sleep(10 * time.Second)
+			require.Equal(t, want, server.Held())
+		})
+	}
+}
