@@ -43,6 +43,42 @@ func TestWithFenceSurvivesOneLostReplyToTheCommit(t *testing.T) {
 	j.requireEnded(t, 1)
 }
 
+// The client itself sends the commit only twice.
+func TestWithFenceSurvivesTwoLostRequestsToCommit(t *testing.T) {
+	j := newJob(t, shared(t).SetAppName(t.Name()))
+	failCommands(t, 2, "commitTransaction", bson.M{"closeConnection": true})
+	require.NoError(t, j.run(testlock.Long(t), j.write))
+	require.False(t, isLocked(t, j.invoices, "a"))
+	j.requireEnded(t, 1)
+}
+
+// The first request has committed, so the label of the last error would make the job run twice.
+func TestARefusedRepeatOfTheCommitLeavesItUnknown(t *testing.T) {
+	commits := 0
+	refuseThird := &event.CommandMonitor{Started: func(_ context.Context, e *event.CommandStartedEvent) {
+		if e.CommandName != "commitTransaction" {
+			return
+		}
+		if commits++; commits == 3 {
+			failCommands(t, 1, "commitTransaction",
+				bson.M{"errorCode": noSuchTransaction, "errorLabels": bson.A{"TransientTransactionError"}})
+		}
+	}}
+	j := newJob(t, losingCommitReplies(t, 2, testserver.ProxyLink.Cut).SetAppName(t.Name()).SetMonitor(refuseThird))
+	err := j.run(testlock.Long(t), j.write)
+	require.ErrorIs(t, err, ErrCommitUnknown)
+	require.False(t, transient(err), "%v", err)
+	require.Equal(t, 3, commits)
+	j.requireEnded(t, 1)
+}
+
+func TestACommitThatExceedsTheClientsTimeoutIsNotRepeated(t *testing.T) {
+	skipIfShort(t)
+	j := newJob(t, losingCommitReplies(t, 1, func(testserver.ProxyLink) {}).SetTimeout(5*time.Second))
+	require.ErrorIs(t, j.run(context.WithoutCancel(t.Context()), j.write), ErrCommitUnknown)
+	j.requireEnded(t, 1)
+}
+
 func TestACommitWhoseRepliesAreAllLostIsUnknown(t *testing.T) {
 	j := newJob(t, losingCommitReplies(t, 1000, testserver.ProxyLink.Cut))
 	err := j.run(testlock.Long(t), j.write)
