@@ -1,4 +1,4 @@
-// Package testfence checks that a fence alone, without any lock, prevents lost updates.
+// Package testfence has the tests that every fence must pass.
 package testfence
 
 import (
