@@ -1,0 +1,71 @@
+package redis
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/fencelock/fencelock/internal/claim"
+	"github.com/fencelock/fencelock/internal/redisnode"
+)
+
+// keyOf returns the key in which the fence of a name keeps its tokens.
+func (f *Fence) keyOf(name string) string { return redisnode.OwnKey(f.prefix, name, fenceKey) }
+
+// keysOfWrite checks the keys of a write, and returns the KEYS of fence.lua.
+func (f *Fence) keysOfWrite(claims claim.List, data []string) ([]string, error) {
+	keys := make([]string, 0, 2*len(claims)+len(data))
+	for i, c := range claims {
+		fence := f.keyOf(c.Name)
+		if i > 0 && f.apart(fence, keys[0]) {
+			return nil, fmt.Errorf("fencelock: redis.Fence.DoAll: the names %q and %q are not in one hash slot; "+
+				"new names need a common hash tag, as in \"{bank}:account:7\", "+
+				"and names in use can change only while all writers are stopped", claims[0].Name, c.Name)
+		}
+		keys = append(keys, fence, redisnode.OwnKey(f.prefix, c.Name, ":"+f.calls.id+reserved))
+	}
+	for _, key := range data {
+		if err := f.checkData(claims, keys[0], key); err != nil {
+			return nil, err
+		}
+		keys = append(keys, strings.Clone(key)) // the request outlives a cancelled call
+	}
+	return keys, nil
+}
+
+// checkData refuses a key that is not for data, or that no script can reach together with fence,
+// the key of one of the claims.
+func (f *Fence) checkData(claims claim.List, fence, key string) error {
+	var err error
+	switch name, hasPrefix := strings.CutPrefix(key, f.prefix); {
+	case hasPrefix && claims.Has(name):
+		err = fmt.Errorf("the key %q belongs to the lock; store the data under another key", key)
+	case isReserved(key):
+		err = fmt.Errorf("the key %q is reserved for fencelock; store the data under another key", key)
+	case f.apart(key, fence):
+		err = f.otherShard(key, fence)
+	default:
+		return nil
+	}
+	return fmt.Errorf("fencelock: fence %q: %w", claims, err)
+}
+
+// apart reports whether two keys may be on different shards.
+func (f *Fence) apart(a, b string) bool {
+	return f.node.Cluster() && redisnode.Slot(a) != redisnode.Slot(b) ||
+		f.hashTags && redisnode.Hashed(a) != redisnode.Hashed(b)
+}
+
+// otherShard returns the error for data that no script can reach together with the fence's key.
+func (f *Fence) otherShard(data, fence string) error {
+	advice := "give it the hash tag of the fence"
+	if tag := redisnode.Hashed(data); tag != "" && !strings.Contains(tag, "}") {
+		advice = fmt.Sprintf("if the fence is new and all its keys share that slot, put %q into the name; "+
+			"otherwise give the key the hash tag of the fence", "{"+tag+"}")
+	}
+	if redisnode.Hashed(f.prefix) != f.prefix {
+		advice = fmt.Sprintf("the hash tag of the prefix %q decides the slot of every fence, so give the key that one", f.prefix)
+	}
+	return fmt.Errorf("the key %q is not in the hash slot of the fence; %s, as in %q; "+
+		"a renamed key starts empty, so move its data while all writers are stopped",
+		data, advice, "{"+redisnode.Hashed(fence)+"}:data")
+}
