@@ -71,6 +71,7 @@ func upgrade(t *testing.T, binary string, c peer.Config) {
 	if with := openWithTxLock(t, c, "tx"); with != nil {
 		t.Run("WithTxLock", func(t *testing.T) { excludeOldLocks(t, with, "tx", old, restarted) })
 	}
+	t.Run("SeveralNames", func(t *testing.T) { shareNames(t, openWriteAll(t, c), old) })
 	t.Run("Contention", func(t *testing.T) { contend(t, old, present, restarted, startPresent(t, c)) })
 }
 

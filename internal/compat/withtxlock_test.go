@@ -32,9 +32,7 @@ func openWithTxLock(t *testing.T, c peer.Config, name string) withTxLock {
 	default:
 		return nil
 	}
-	db, err := sql.Open(driver, c.Addrs[0])
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = db.Close() })
+	db := openDB(t, driver, c.Addrs[0])
 	return func(fn func(), opts ...fencelock.Option) error {
 		return with(testlock.Long(t), db, name, func(*sql.Tx) error { fn(); return nil }, opts...)
 	}
