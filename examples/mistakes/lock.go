@@ -40,7 +40,8 @@ func payNested(ctx context.Context, locker fencelock.Locker, pay func(context.Co
 	})
 }
 
-// order says what the customer is told. The last step of sell must be its only WithFence that writes.
+// order says what the customer is told. The last step of sell must be its only WithFence that writes,
+// and the job must meet the conditions in the comment of fencelock.NilIfFinished.
 func order(ctx context.Context, locker fencelock.Locker, sell func(context.Context, fencelock.Token) error) string {
 	err := fencelock.WithLock(ctx, locker, "mugs", sell)
 	lost, isLost := errors.AsType[*fencelock.LostError](err)

@@ -103,7 +103,7 @@ func (s service) handle(w http.ResponseWriter, r *http.Request) {
 	order, err := s.addItem(r.Context(), id)
 	lost, _ := errors.AsType[*fencelock.LostError](err)
 	switch {
-	case err == nil, lost != nil && lost.Finished:
+	case err == nil, lost != nil && lost.Finished: // wrong if a failover can lose commits, and with them the lease
 		_, _ = fmt.Fprintln(w, order.Total)
 	case errors.Is(err, pgsql.ErrCommitUnknown): // the client must look before it tries again
 		http.Error(w, err.Error(), http.StatusInternalServerError)

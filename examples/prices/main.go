@@ -33,17 +33,16 @@ func copyPrice(ctx context.Context, locker fencelock.Locker, save func(context.C
 		case <-ctx.Done(): // the lock is lost, or the service is shutting down
 			return context.Cause(ctx)
 		}
-	}, fencelock.Wait(0)) // do not wait if another replica has the lock
+	}, fencelock.Wait(0), fencelock.NilIfFinished()) // Wait(0): give up if another replica has the lock
 }
 
 func outcome(err error) string {
-	lost, isLost := errors.AsType[*fencelock.LostError](err)
 	switch {
-	case err == nil, isLost && lost.Finished: // Finished: the lock was lost, but the job returned nil
+	case err == nil:
 		return "saved"
 	case errors.Is(err, pg.ErrCommitUnknown): // COMMIT was sent, but no answer came
 		return "perhaps saved: " + err.Error()
-	case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrStale), isLost:
+	case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrStale), errors.Is(err, fencelock.ErrLost):
 		return "not saved: " + err.Error()
 	}
 	return "failed: " + err.Error()
