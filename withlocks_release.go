@@ -12,6 +12,7 @@ import (
 // The releases that get no answer share one releaseTimeout. Once that is used up, the remaining
 // ones run in the background, still in turn.
 type releaser struct {
+	minHold    bool // the call has that option
 	locks      []Lock
 	heldAtEnd  []bool        // for each of locks, when the function returned; nil until then
 	unanswered time.Duration // spent on releases that have failed
@@ -35,9 +36,14 @@ func (r *releaser) release(ctx context.Context, index int) error {
 	lost := firstLoss(err)
 	expiredSince := r.unanswered > 0 && r.heldAtEnd[index] && lost != nil && lost.Reason == Expired
 
-	if r.unanswered < releaseTimeout {
+	switch {
+	case r.unanswered < releaseTimeout:
 		err = r.releaseNow(ctx, lock)
-	} else {
+	case r.minHold:
+		// The Locker must learn of this release now, or its Close would free the lock. With a ctx that
+		// has ended, Release waits only for a moment, and the Locker repeats it.
+		err = releaseWithin(ctx, lock, 0)
+	default:
 		r.remaining = append(r.remaining, func() { _ = releaseOne(ctx, lock) })
 	}
 	if expiredSince {

@@ -121,7 +121,7 @@ func TestTheReleasesInTheBackgroundRunInTurnEvenAfterAPanic(t *testing.T) {
 	})
 }
 
-func TestTheReleasesInTheBackgroundKeepMinHoldOnlyAfterTheFunction(t *testing.T) {
+func TestUnansweredReleasesKeepMinHoldOnlyAfterTheFunction(t *testing.T) {
 	for _, called := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			server := mem.NewServer()
@@ -144,4 +144,21 @@ func TestTheReleasesInTheBackgroundKeepMinHoldOnlyAfterTheFunction(t *testing.T)
 			require.Equal(t, want, server.Held())
 		})
 	}
+}
+
+// Close frees a lock that has not been released, whatever its MinHold is. A cron job would run twice.
+func TestAStalledServerCostsNoLockItsMinHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker, names, start := newLocker(server), []string{"a", "b", "c", "d"}, time.Now()
+		require.NoError(t, fencelock.WithLocks(t.Context(), locker, names, func(context.Context, []fencelock.Token) error {
+			server.Pause()
+			time.AfterFunc(8*time.Second, server.Resume)
+			return nil
+		}, fencelock.MinHold(time.Hour)))
+		took := time.Since(start)
+		require.NoError(t, locker.Close(t.Context()))
+		require.Equal(t, names, server.Held())
+		require.Less(t, took, 6*time.Second)
+	})
 }
