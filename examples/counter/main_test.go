@@ -1,14 +1,52 @@
 package main
 
 import (
+	"os"
 	"sync"
 	"testing"
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
+
+// asProgram makes the test binary run the program instead of the tests.
+const asProgram = "FENCELOCK_TEST_PROGRAM"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asProgram) != "" {
+		main()
+		return
+	}
+	m.Run()
+}
+
+// The program runs in a process of its own, because it exits after the refusal.
+func TestALateWriteIsRefused(t *testing.T) {
+	server := testserver.StartRedis(t)
+	server.Do("SET", "counter", "41")
+	proxy := testserver.NewRedisProxy(t, server.Addr())
+	write := proxy.Hold(func(request []string) bool { return request[len(request)-1] == "42" })
+	self, err := os.Executable()
+	require.NoError(t, err)
+	late := testserver.Start(t, testserver.Command{
+		Path: self, Dir: t.TempDir(), Env: []string{asProgram + "=1", "REDIS_ADDR=" + proxy.Addr()},
+	})
+	write.Wait()
+	late.Pause() // or go-redis could send the write again, past the proxy's trap
+
+	server.Do("DEL", "fencelock/counter")
+	t.Setenv("REDIS_ADDR", server.Addr())
+	main()
+	main()
+	write.Release()
+	late.Resume()
+	testlock.Eventually(t, func() bool { return !late.Alive() }, "the program exits")
+	require.Equal(t, "43", server.Do("GET", "counter"))
+	require.Contains(t, late.Log(), "stale")
+}
 
 func TestNoAdditionIsLost(t *testing.T) {
 	server := testserver.StartRedis(t)
@@ -18,7 +56,7 @@ func TestNoAdditionIsLost(t *testing.T) {
 		machines.Go(main)
 	}
 	machines.Wait()
-	require.Equal(t, "20", server.Do("GET", "{counter}:value"))
+	require.Equal(t, "20", server.Do("GET", "counter"))
 }
 
 // People test such programs on miniredis, which has its own implementation of Lua.
@@ -27,5 +65,5 @@ func TestItRunsOnMiniredis(t *testing.T) {
 	t.Setenv("REDIS_ADDR", server.Addr())
 	main() // the key is missing
 	main()
-	server.CheckGet(t, "{counter}:value", "2")
+	server.CheckGet(t, "counter", "2")
 }

@@ -17,8 +17,16 @@ import (
 // cartJob adds an item to cart 7.
 type cartJob func(context.Context, fencelock.Locker, priceService) error
 
-// cartListings return each listing of the second way, on a new database without carts.
+// cartListings return each listing with WithFence, on a new database. It has no cart, unless the
+// listing needs one.
 var cartListings = map[string]func(*testing.T) (*sql.DB, cartJob){
+	"README": func(t *testing.T) (*sql.DB, cartJob) {
+		pool, db := openPostgres(t)
+		execute(t, db, "INSERT INTO carts VALUES (7, 0)")
+		return db, func(ctx context.Context, locker fencelock.Locker, ask priceService) error {
+			return addItem(ctx, pool, locker, 7, ask)
+		}
+	},
 	"pg": func(t *testing.T) (*sql.DB, cartJob) {
 		pool, db := openPostgres(t)
 		return db, func(ctx context.Context, locker fencelock.Locker, ask priceService) error {
@@ -72,6 +80,25 @@ func TestAFormerHolderCannotWriteBetweenTheReadAndTheWrite(t *testing.T) {
 				}))
 				require.Equal(t, want, queryInt(t, db, "SELECT total FROM carts"))
 			}
+		})
+	}
+}
+
+// The fence alone would keep the total right, too, but it would fail the jobs.
+func TestJobsOnOneCartWaitForEachOther(t *testing.T) {
+	t.Parallel()
+	for name, open := range cartListings {
+		t.Run(name, func(t *testing.T) {
+			ctx, server := testlock.Long(t), mem.NewServer()
+			db, add := open(t)
+			impatient, err := mem.New(server, fencelock.Wait(0))
+			other := testlock.Open(t, impatient, err)
+			require.NoError(t, add(ctx, memLocker(t, server, time.Hour), func(context.Context, int64) (int64, error) {
+				require.ErrorIs(t, add(ctx, other, costs(1)), fencelock.ErrHeld)
+				return 10, nil
+			}))
+			require.NoError(t, add(ctx, other, costs(1)))
+			require.Equal(t, 11, queryInt(t, db, "SELECT total FROM carts"))
 		})
 	}
 }

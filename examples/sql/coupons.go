@@ -11,10 +11,6 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-func setUp(ctx context.Context, pool *pgxpool.Pool) error {
-	return pg.Migrate(ctx, pool) // at start-up: creates fencelock's tables
-}
-
 func grantCoupon(ctx context.Context, pool *pgxpool.Pool, customer int64) error {
 	return pg.WithTxLock(ctx, pool, fmt.Sprint("coupons/", customer), func(tx pgx.Tx) error { // inside, use only tx
 		var n int

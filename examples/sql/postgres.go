@@ -20,9 +20,6 @@ func newPostgresLocker(ctx context.Context, pool *pgxpool.Pool) (*pg.Locker, err
 	return pg.NewLease(pool)
 }
 
-// priceService returns the price of the next item, which depends on the cart's total so far.
-type priceService func(ctx context.Context, total int64) (price int64, err error)
-
 func addToCart(ctx context.Context, pool *pgxpool.Pool, locker fencelock.Locker, id int64, askPrice priceService) error {
 	name := fmt.Sprint("carts/", id) // of the lock and of the fence
 	return fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
