@@ -18,7 +18,8 @@ type Token int64
 // String returns the token in decimal.
 func (t Token) String() string { return strconv.FormatInt(int64(t), 10) }
 
-// Locker gives out locks by name. The New function of each backend returns one.
+// Locker gives out locks by name. Each backend has a constructor for one, such as redis.New or
+// pg.NewLease.
 //
 // A Locker is safe for concurrent use. A process needs only one for each backend: goroutines that
 // share a Locker queue inside the process and can pass a lock on to each other without a round trip

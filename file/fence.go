@@ -49,6 +49,9 @@ func (Fence) Admit(ctx context.Context, path string, t fencelock.Token) error {
 // its POSIX ACL. It loses other ACLs, extended attributes and other hard links. A new file gets the
 // mode 0666 less the umask. Replace reads these just before the rename, so it keeps a chmod that
 // comes while it writes, but not one in the instant between the two system calls.
+//
+// For a new file with another mode, create an empty one first. If Replace cannot keep the group, and
+// that would change who has access, it fails.
 func (f Fence) Replace(ctx context.Context, path string, t fencelock.Token, write func(w io.Writer) error) error {
 	if write == nil {
 		return fmt.Errorf("fencelock: fence %q: the function that writes is nil", path)

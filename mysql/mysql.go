@@ -22,8 +22,8 @@
 //
 // Use [WithTxLock] if every job on the data does all of its reading and writing in one transaction,
 // and calls no other service. Otherwise use fencelock.WithLock and [WithFence] for all of those
-// jobs. [WithTxLocks] takes several names, and [TxLock] takes the same lock in a transaction that
-// somebody else has begun.
+// jobs. [WithTxLocks] and [WithFences] take several names, and [TxLock] takes the lock of WithTxLock
+// in a transaction that somebody else has begun.
 //
 // # Tokens
 //

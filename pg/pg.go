@@ -4,21 +4,25 @@
 //	...
 //	err = pg.Migrate(ctx, pool) // creates the tables; or run pg/schema.sql yourself
 //	...
+//	err = pg.WithTxLock(ctx, pool, "invoices/17", func(tx pgx.Tx) error { … })
+//
+// Use [WithTxLock] if every job on the data does all of its reading and writing in one transaction,
+// and calls no other service. Otherwise use fencelock.WithLock and [WithFence] for all of those
+// jobs. [WithTxLocks] and [WithFences] take several names, and [TxLock] takes the lock of WithTxLock
+// in a transaction that somebody else has begun.
+//
+// # Lockers
+//
 //	locker, err := pg.NewLease(pool)
 //	...
 //	err = fencelock.WithLock(ctx, locker, "invoices/2026-11", work)
 //
-// There are three kinds of locks. Locks of different kinds do not exclude each other.
+// There are three kinds of Locker. Locks of different kinds do not exclude each other.
 //
 //   - [NewLease]: a row says who has the lock and until when. The lock needs no connection of its own, and it works behind
 //     every pooler. Choose this kind unless you have a reason not to.
 //   - [NewAdvisory]: pg_advisory_lock, on a separate connection for each lock. Only these locks can be shared.
 //   - [NewRow]: a locked row, in a transaction that stays open on a separate connection.
-//
-// Use [WithTxLock] if every job on the data does all of its reading and writing in one transaction,
-// and calls no other service. Otherwise use fencelock.WithLock and [WithFence] for all of those
-// jobs. [WithTxLocks] takes several names, and [TxLock] takes the same lock in a transaction that
-// somebody else has begun.
 //
 // # Tokens
 //

@@ -20,10 +20,10 @@ type Migration struct {
 	Warnings []string
 }
 
-// Migrate carries the fences and token counters of format 1 over to the present keys; see
-// [docs/upgrading.md]. Without it, a fence admits tokens that it refused in format 1. Data of later
-// formats needs no migration. It accepts only the option [fencelock.Prefix]: call it once for each
-// prefix that you use.
+// Migrate is no set-up step: only those who have run the first release, c550d1c, need it. It carries
+// the fences and token counters of that release, format 1, over to the present keys; see
+// [docs/upgrading.md]. Without it, a fence admits tokens that it refused in format 1. It accepts only
+// the option [fencelock.Prefix]: call it once for each prefix that you use.
 //
 // Stop all processes of format 1 first. Where both records exist, Migrate keeps the greater token,
 // and it leaves the old keys in place. So it is safe to run it from several processes at once, and

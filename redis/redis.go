@@ -27,7 +27,9 @@
 //
 // A former primary may lack a lock that the new one has. So a renewal that reaches a server that
 // refuses writes reports no loss if an exclusive lock is missing there. It does report the loss if
-// the lock has another holder, or if a shared lock is missing.
+// the lock has another holder, or if a shared lock is missing. A holder whose lock was deleted may
+// therefore notice that only at the release or at the lock's deadline. If the release does not reach
+// the server, WithLock returns nil.
 //
 // There are two limits for shared locks. First, a failover can lose the end of a shared lock together with the next,
 // exclusive grant. Then others may join the shared lock again and get its old token, and a fence admits late writes of
@@ -43,6 +45,10 @@
 // a message. Each Locker receives its messages through one subscription. It makes the subscription when somebody waits,
 // and ends it when nobody has held or awaited a lock for a third of the TTL. Where subscriptions are impossible, the
 // processes poll.
+//
+// A process that waits, such as a standby leader, sends a little more than one request a second, or
+// about 110,000 a day. A provider that also bills the commands inside scripts counts seven times as
+// many. TestRequestsOfAStandby measures these figures.
 //
 // If the waiter's TTL exceeds 30 s, the release only reserves the lock for 30 s, and the waiter
 // claims it with one more request. So a waiter that has vanished does not cost a long TTL.
@@ -156,6 +162,8 @@ func (l *Locker) TryAcquire(ctx context.Context, name string, opts ...fencelock.
 // Status implements [fencelock.Inspector]. If the lock belongs to a client that uses SET NX, it has no token, and
 // Break cannot end it. A process that has crashed while it waited is not counted, unless the server forbids
 // subscriptions or is a cluster. There it is counted until the lock next changes hands.
+//
+// Status only reads, so after a failover its answer can be that of a former primary.
 func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, error) {
 	return l.engine.Status(ctx, name)
 }
