@@ -6,10 +6,13 @@ import (
 	"testing"
 
 	"github.com/alicebob/miniredis/v2"
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
 )
 
 // asProgram makes the test binary run the program instead of the tests.
@@ -36,6 +39,12 @@ func TestALateWriteIsRefused(t *testing.T) {
 	})
 	write.Wait()
 	late.Pause() // or go-redis could send the write again, past the proxy's trap
+
+	client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})
+	defer client.Close()
+	fence, err := redis.NewFence(client)
+	require.NoError(t, err)
+	require.ErrorIs(t, fence.Set(t.Context(), "counter", 1, "counter", 0), fencelock.ErrStale, "the read shuts out former holders")
 
 	server.Do("DEL", "fencelock/counter")
 	t.Setenv("REDIS_ADDR", server.Addr())
