@@ -9,7 +9,8 @@ import (
 )
 
 // NewLease returns a Locker whose locks are rows that expire. To acquire or to release a lock takes one statement through
-// the pool. A lock that is held keeps no connection.
+// the pool. A lock that is held keeps no connection. So its holder notices a Break only at the next
+// renewal, after up to a third of the TTL.
 //
 // The first 64 waiting processes are served in order. The first one is notified when the lock is
 // released. For that, a Locker opens one connection outside the pool when somebody waits, and keeps

@@ -32,7 +32,8 @@
 // server loses a commit that it has acknowledged, there may be two holders, and the later one has the higher token. With
 // fsync=off, every crash of the machine can lose commits.
 //
-// [WithFence] runs a transaction unless the fence has admitted a later holder, and [NewFence] makes
+// [WithFence] runs a transaction unless the fence has admitted a later holder, that is, unless such a
+// holder has committed a fenced transaction for the name, even one that only reads. [NewFence] makes
 // the same check in a transaction of yours.
 //
 // # The pool
