@@ -36,14 +36,9 @@ func (r *releaser) release(ctx context.Context, index int) error {
 	lost := firstLoss(err)
 	expiredSince := r.unanswered > 0 && r.heldAtEnd[index] && lost != nil && lost.Reason == Expired
 
-	switch {
-	case r.unanswered < releaseTimeout:
-		err = r.releaseNow(ctx, lock)
-	case r.minHold:
-		// The Locker must learn of this release now, or its Close would free the lock. With a ctx that
-		// has ended, Release waits only for a moment, and the Locker repeats it.
-		err = releaseWithin(ctx, lock, 0)
-	default:
+	if limit := r.limit(); limit > 0 {
+		err = r.releaseNow(ctx, lock, limit)
+	} else {
 		r.remaining = append(r.remaining, func() { _ = releaseOne(ctx, lock) })
 	}
 	if expiredSince {
@@ -52,9 +47,18 @@ func (r *releaser) release(ctx context.Context, index int) error {
 	return err
 }
 
-func (r *releaser) releaseNow(ctx context.Context, lock Lock) error {
+// limit returns how long the next release may take. With MinHold, none is left to the background:
+// the Locker's Close would free a lock whose release has not begun, and the job could run twice.
+func (r *releaser) limit() time.Duration {
+	if r.minHold {
+		return releaseTimeout
+	}
+	return releaseTimeout - r.unanswered
+}
+
+func (r *releaser) releaseNow(ctx context.Context, lock Lock, limit time.Duration) error {
 	began := time.Now()
-	err := releaseWithin(ctx, lock, releaseTimeout-r.unanswered)
+	err := releaseWithin(ctx, lock, limit)
 	if err != nil && !errors.Is(err, ErrLost) {
 		r.unanswered += time.Since(began)
 	}

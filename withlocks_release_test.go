@@ -150,15 +150,30 @@ func TestUnansweredReleasesKeepMinHoldOnlyAfterTheFunction(t *testing.T) {
 func TestAStalledServerCostsNoLockItsMinHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := mem.NewServer()
-		locker, names, start := newLocker(server), []string{"a", "b", "c", "d"}, time.Now()
+		locker, names := newLocker(server), []string{"a", "b", "c", "d"}
 		require.NoError(t, fencelock.WithLocks(t.Context(), locker, names, func(context.Context, []fencelock.Token) error {
 			server.Pause()
 			time.AfterFunc(8*time.Second, server.Resume)
 			return nil
 		}, fencelock.MinHold(time.Hour)))
-		took := time.Since(start)
 		require.NoError(t, locker.Close(t.Context()))
 		require.Equal(t, names, server.Held())
-		require.Less(t, took, 6*time.Second)
+	})
+}
+
+// The Locker repeats each release that was given up, so many of them would run side by side.
+func TestWithMinHoldNoReleaseIsGivenUpEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker, start := newLocker(server, fencelock.TTL(time.Hour)), time.Now()
+		err := fencelock.WithLocks(t.Context(), locker, numberedNames(4), func(context.Context, []fencelock.Token) error {
+			server.Pause()
+			return nil
+		}, fencelock.MinHold(time.Hour))
+		took := time.Since(start)
+		server.Resume()
+		require.NoError(t, locker.Close(t.Context()))
+		require.NoError(t, err)
+		require.Equal(t, 4*5*time.Second, took)
 	})
 }
