@@ -34,6 +34,7 @@ var printedLinks = []string{
 	"docs/s3.md",
 	"docs/sql.md#a-token-in-the-row",
 	"docs/sql.md#changing-the-way",
+	"docs/sql.md#from-withtxlock-to-leases",
 	"docs/sql.md#if-two-ways-meet",
 	"docs/sql.md#work-that-takes-several-transactions",
 	"docs/upgrading.md",
