@@ -9,10 +9,11 @@ import (
 // releaser releases the locks of one WithLocks. It does so in turn, because thousands at once would
 // take all connections of a SQL pool, and cost unrelated locks their renewals.
 //
-// The releases that get no answer share one releaseTimeout. Once that is used up, the remaining
-// ones run in the background, still in turn.
+// Without MinHold, the releases that get no answer share one releaseTimeout. Once that is used up,
+// the remaining ones run in the background, still in turn. Only the Locker's own repeats of a failed
+// release overlap with the next one.
 type releaser struct {
-	minHold    bool // the call has that option
+	minHold    bool // that option applies
 	locks      []Lock
 	heldAtEnd  []bool        // for each of locks, when the function returned; nil until then
 	unanswered time.Duration // spent on releases that have failed

@@ -136,11 +136,14 @@ func TestUnansweredReleasesKeepMinHoldOnlyAfterTheFunction(t *testing.T) {
 					server.Pause()
 				}
 			}
+			start := time.Now()
 			err := fencelock.WithLocks(t.Context(), slow{locker, pauseAtLast}, names, nothing,
 				fencelock.Wait(0), fencelock.MinHold(time.Hour))
-			require.Equal(t, called, err == nil, err)
+			took := time.Since(start)
 			server.Resume()
 			time.Sleep(10 * time.Second)
+			require.Equal(t, called, err == nil, err)
+			require.Equal(t, called, took > 5*time.Second, "only MinHold is worth a longer wait")
 			require.Equal(t, want, server.Held())
 		})
 	}
