@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -99,7 +100,7 @@ func TestOnlyAFencedWriteFailsAtAMemberThatIsBeingRemoved(t *testing.T) {
 	var next atomic.Pointer[error]
 	stopped := status.Error(codes.Unknown, "raft: stopped")
 	c, prefix := failingTxns(t, &next, true), testserver.Prefix(t)
-	l, err := etcd.New(c, fencelock.Prefix(prefix))
+	l, err := etcd.New(c, fencelock.Prefix(prefix), fencelock.TTL(time.Hour)) // no renewal may get the error
 	l = testlock.Open(t, l, err)
 	fence, err := etcd.NewFence(c, fencelock.Prefix(prefix))
 	require.NoError(t, err)

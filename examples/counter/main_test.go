@@ -50,11 +50,14 @@ func TestALateWriteIsRefused(t *testing.T) {
 	t.Setenv("REDIS_ADDR", server.Addr())
 	main()
 	main()
+	requests := func() int { return server.Calls("EVALSHA", "SET") }
+	before := requests()
 	write.Release()
+	testlock.Eventually(t, func() bool { return requests() > before }, "the late write arrives")
 	late.Resume()
 	testlock.Eventually(t, func() bool { return !late.Alive() }, "the program exits")
 	require.Equal(t, "43", server.Do("GET", "counter"))
-	require.Contains(t, late.Log(), "stale")
+	require.Regexp(t, "is stale|no longer held", late.Log()) // a renewal may come before the fence's reply
 }
 
 func TestNoAdditionIsLost(t *testing.T) {
