@@ -14,7 +14,8 @@ import (
 )
 
 // A transfer writes both balances in one script, which the fence refuses if either account has had
-// a later holder. The hash tag {bank} keeps all accounts on one shard of a cluster.
+// a later holder. The script compares the balances with those that were read, because a failover can
+// lose a write in between. The hash tag {bank} keeps all accounts on one shard of a cluster.
 func ExampleFence_DoAll() {
 	client := goredis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
 	defer client.Close()
@@ -41,8 +42,12 @@ func transfer(ctx context.Context, locker fencelock.Locker, fence *redis.Fence, 
 		if amount <= 0 || amount > source {
 			return errors.New("the amount must be positive, and at most the balance")
 		}
-		const write = `return redis.call('MSET', KEYS[1], ARGV[1], KEYS[2], ARGV[2])`
-		_, err := fence.DoAll(ctx, keys, tokens, write, keys, source-amount, target+amount)
+		const write = `
+			if redis.call('GET', KEYS[1]) ~= ARGV[1] or redis.call('GET', KEYS[2]) ~= ARGV[2] then
+				return redis.error_reply('ERR a balance has changed since it was read')
+			end
+			return redis.call('MSET', KEYS[1], ARGV[3], KEYS[2], ARGV[4])`
+		_, err := fence.DoAll(ctx, keys, tokens, write, keys, source, target, source-amount, target+amount)
 		return err
 	})
 }
