@@ -115,3 +115,71 @@ func TestOnlyAFencedWriteFailsAtAMemberThatIsBeingRemoved(t *testing.T) {
 	next.Store(&stopped)
 	release(t, lock)
 }
+
+// besideALearner returns a client that has every second request of each kind refused, beginning with
+// the first, as if a learner got it.
+func besideALearner(t *testing.T, code codes.Code) *clientv3.Client {
+	var mu sync.Mutex
+	requests := map[string]int{}
+	refusal := func(method string) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if requests[method]++; requests[method]%2 == 0 {
+			return nil
+		}
+		return status.Error(code, "etcdserver: rpc not supported for learner")
+	}
+	unary := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn,
+		invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		if err := refusal(method); err != nil {
+			return err
+		}
+		return invoke(ctx, method, req, reply, conn, opts...)
+	}
+	stream := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+		open grpc.Streamer, opts ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		if err := refusal(method); err != nil {
+			return nil, err
+		}
+		return open(ctx, desc, conn, method, opts...)
+	}
+	return configured(t, clientv3.Config{
+		Endpoints:   one(testserver.SharedEtcd(t)),
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(stream)},
+	})
+}
+
+// The code that we see depends on the version of the client, so scripts/test-clients runs this, too.
+func TestEveryRequestThatALearnerHasRefusedIsSentAgain(t *testing.T) {
+	t.Parallel()
+	for _, code := range []codes.Code{codes.Unavailable, codes.FailedPrecondition} { // etcd 3.5 and 3.6
+		prefix := fencelock.Prefix(testserver.Prefix(t) + code.String())
+		newLocker := func() *etcd.Locker {
+			l, err := etcd.New(besideALearner(t, code), prefix)
+			return testlock.Open(t, l, err)
+		}
+		l, ctx := newLocker(), long(t)
+		lock := acquire(t, l, "n")
+		_, err := newLocker().TryAcquire(ctx, "n")
+		require.ErrorIs(t, err, fencelock.ErrHeld)
+		_, err = newLocker().Acquire(ctx, "n", fencelock.Wait(time.Second))
+		require.ErrorIs(t, err, fencelock.ErrHeld)
+
+		held, err := l.Status(ctx, "n")
+		require.NoError(t, err)
+		require.Equal(t, lock.Token(), held.Token)
+		for _, err = range l.List(ctx, "") {
+			require.NoError(t, err)
+		}
+		release(t, lock)
+		release(t, testlock.Acquire(t, l, "kept", fencelock.MinHold(time.Minute)))
+
+		tokens, err := etcd.NewTokens(besideALearner(t, code), prefix)
+		require.NoError(t, err)
+		_, err = tokens.Next(ctx, "n")
+		require.NoError(t, err)
+		require.NoError(t, l.Close(ctx))
+	}
+}

@@ -129,7 +129,8 @@ func (d *driver) grantLease(ctx context.Context, id, seconds int64) (since time.
 			return sent, 0, context.Cause(ctx)
 		case timedOut:
 			timeout = d.latency.timeout(timeout)
-		case isTemporary(err) && time.Since(first) < time.Second: // not for longer, because the address may be wrong
+		case (isTemporary(err) || isWrongMember(err)) && time.Since(first) < time.Second:
+			// Not for longer, because the address may be wrong.
 			_ = backoff.Sleep(ctx, retryPause)
 		default:
 			return sent, 0, err
