@@ -152,6 +152,22 @@ func TestAFindingFitsIn100ColumnsAndShowsNoPassword(t *testing.T) {
 	require.JSONEq(t, `{"id":"trial","level":"ok","message":"a xxxxx","fix":""}`, object)
 }
 
+func TestEachSecretGetsOneMask(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		secrets    []string
+		text, want string
+	}{
+		{[]string{"x", "x", "x"}, "a x b", "a xxxxx b"},
+		{[]string{"x"}, "redis://:xxxxx@host", "redis://:xxxxx@host"},
+		{[]string{"long", "xx"}, "a long b", "a xxxxx b"},
+		{[]string{"pass", "password"}, "a password, a pass", "a xxxxx, a xxxxx"},
+		{[]string{"abcd", "cdef"}, "abcdef.", "xxxxx."},
+	} {
+		require.Equal(t, c.want, (&output{secrets: c.secrets}).hide(c.text), c.secrets)
+	}
+}
+
 func TestAPasswordDoesNotSpoilTheLinkOfAFix(t *testing.T) {
 	t.Parallel()
 	steps := checkup.Steps("docs/redis.md#persistence")

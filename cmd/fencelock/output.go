@@ -3,11 +3,9 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -138,11 +136,29 @@ func (o *output) hide(text string) string {
 		return "the request has failed, and the reason is not shown because it might quote a password: " + o.ambiguity
 	}
 	text, link := cutLink(text)
-	// The longest goes first. Otherwise a secret that contains another one would be left in pieces.
-	for _, s := range slices.SortedFunc(slices.Values(o.secrets), func(a, b string) int { return cmp.Compare(len(b), len(a)) }) {
-		text = strings.ReplaceAll(text, s, "xxxxx")
+	return mask(text, o.secrets) + link
+}
+
+// mask replaces each stretch of text that consists of secrets. It makes a single pass, because a
+// secret such as "x" would match the mask of another one.
+func mask(text string, secrets []string) string {
+	var masked strings.Builder
+	hiddenTo := -1 // the end of the last secret
+	for i := range len(text) {
+		inStretch := i <= hiddenTo
+		for _, secret := range secrets {
+			if secret != "" && strings.HasPrefix(text[i:], secret) {
+				hiddenTo = max(hiddenTo, i+len(secret))
+			}
+		}
+		switch {
+		case i >= hiddenTo:
+			masked.WriteByte(text[i])
+		case !inStretch:
+			masked.WriteString("xxxxx")
+		}
 	}
-	return text + link
+	return masked.String()
 }
 
 // cutLink cuts off the link to the manual that ends a text. The link quotes nothing, and hiding a
