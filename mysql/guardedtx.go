@@ -82,17 +82,20 @@ const (
 // old primary; see pool.onPrimary.
 func (g guardedTx) runOnPrimary(ctx context.Context, first firstStep) error {
 	for stale := g.db.Stats().OpenConnections; ; stale-- {
-		called, err := g.runPastDeadlocks(ctx, first)
+		called, err := g.runPastConflicts(ctx, first)
 		if called || !isReadOnly(err) || stale <= 0 {
 			return err
 		}
 	}
 }
 
-// runPastDeadlocks repeats run after a deadlock in the first step, when fn has not been called. If
-// the transaction that has inserted the row of a new name rolls back, its waiters deadlock.
-func (g guardedTx) runPastDeadlocks(ctx context.Context, first firstStep) (called bool, err error) {
-	again := func(runErr error) bool { return !called && number(runErr) == errDeadlock }
+// runPastConflicts repeats run after a conflict in the first step, when fn has not been called. If
+// the transaction that has inserted the row of a new name rolls back, its waiters deadlock. And at
+// SERIALIZABLE, MariaDB's innodb_snapshot_isolation refuses a step that has waited for a commit.
+func (g guardedTx) runPastConflicts(ctx context.Context, first firstStep) (called bool, err error) {
+	again := func(runErr error) bool {
+		return !called && (number(runErr) == errDeadlock || number(runErr) == errChanged)
+	}
 	err = sqlkit.Retry(ctx, again, func() (runErr error) {
 		called, runErr = g.run(ctx, first)
 		return runErr
