@@ -23,6 +23,8 @@ type contender struct {
 	store func(addrs []string) (store, error)
 	// together replaces open and store in a job whose lock and data share a client.
 	together func(addrs []string) (locker, store, error)
+	// shop opens its job for a cart.
+	shop func(addrs []string) (shop, error)
 	// onlyJobs: it differs from another contender only in a job.
 	onlyJobs bool
 }

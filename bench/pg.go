@@ -18,7 +18,10 @@ import (
 func init() {
 	starters["pg"] = func(m *machine) server {
 		s := testserver.StartPostgres(m, "max_connections=400", "fsync=on") // as users run it
-		for _, statement := range []string{createPGTable, createCounter, fillCounter(), "GRANT ALL ON leases, counter TO PUBLIC"} {
+		for _, statement := range []string{
+			createPGTable, createCounter, fillCounter(), createStock, fillStock(), "ANALYZE stock",
+			"GRANT ALL ON leases, counter, stock TO PUBLIC",
+		} {
 			s.Exec(statement)
 		}
 		size := func() int {
@@ -30,19 +33,19 @@ func init() {
 	register(
 		contender{who: "fencelock/pg.NewAdvisory", kind: "pg", open: ourPG(pg.NewAdvisory), store: openPgxStore},
 		contender{who: "fencelock/pg.NewRow", kind: "pg", open: ourPG(pg.NewRow)},
-		contender{who: "fencelock/pg.NewLease", kind: "pg", open: ourPG(pg.NewLease), store: openPgxStore},
+		contender{who: "fencelock/pg.NewLease", kind: "pg", open: ourPG(pg.NewLease), store: openPgxStore, shop: openFencedPGShop},
 		contender{who: "fencelock/pgsql.NewLease", kind: "pg", open: ourPgsql(), store: openPgsqlStore()},
 		contender{who: "fencelock/pg.NewLease" + inRow, kind: "pg", open: ourPG(pg.NewLease), store: openPgxRowStore, onlyJobs: true},
 		contender{who: "fencelock/pgsql.NewLease" + withSchema, kind: "pg", open: ourPgsql(schema), store: openPgsqlStore(schema)},
 		contender{who: "fencelock/pg.NewLease" + withNewFence, kind: "pg", open: ourPG(pg.NewLease), store: openPgxAdmitStore, onlyJobs: true},
 		contender{who: "fencelock/pgsql.NewLease" + withSchema + withNewFence, kind: "pg", open: ourPgsql(schema), store: openPgsqlAdmitStore, onlyJobs: true},
-		contender{who: "fencelock/pg.WithTxLock", kind: "pg"}.withTxCaller(openPGWithTxLock),
+		contender{who: "fencelock/pg.WithTxLock", kind: "pg", shop: openTxLocksShop}.withTxCaller(openPGWithTxLock),
 		contender{who: "fencelock/pgsql.WithTxLock", kind: "pg"}.withTxCaller(openPgsqlWithTxLock),
 		contender{who: "fencelock/pg.TxLock", kind: "pg"}.withTxLocker(openPGTxLock),
 		contender{who: "fencelock/pgsql.TxLock" + withSchema, kind: "pg"}.withTxLocker(openPgsqlTxLock),
-		contender{who: xactByHand, kind: "pg", peer: true}.withTxLocker(openXactLock),
+		contender{who: xactByHand, kind: "pg", peer: true, shop: openXactShop}.withTxLocker(openXactLock),
 		contender{who: "pg session advisory lock", kind: "pg", peer: true, open: openAdvisory, store: openPgxStore},
-		contender{who: pgTableName, kind: "pg", peer: true, open: openPGTable, store: openPgxStore},
+		contender{who: pgTableName, kind: "pg", peer: true, open: openPGTable, store: openPgxStore, shop: openLeaseTableShop},
 	)
 }
 

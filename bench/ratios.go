@@ -110,7 +110,7 @@ var goals = slices.Concat([]goal{
 	{"new", "fencelock/redlock-5", "redsync-5", locks, 0.85, 0},
 	{"new", "fencelock/etcd", "etcd concurrency.Mutex", locks, 0.95, 0},
 	{"far", fencedJob, plainJob, locks, 0.85, 0},
-}, serviceGoals(), podsGoals(), remoteGoals(), contentionGoals(), jobGoals(), scaleGoals())
+}, serviceGoals(), cartGoals(), podsGoals(), remoteGoals(), contentionGoals(), jobGoals(), scaleGoals())
 
 // peerOf returns whom a kind of ours is measured against. A kind whose grants wait for the disk has
 // a peer that does so, too. In MySQL that is every kind, because a token is safe only on disk.
@@ -148,6 +148,25 @@ func serviceGoals() []goal {
 		"mysql.NewLease", "mysql.NewLease" + withNewFence, "mysql.NewLease" + inRow, "mysql.NewAdvisory", "etcd", "zk",
 	} {
 		all = append(all, goal{"service", "fencelock/" + who, peerOf(who), locks, 0, 0})
+	}
+	return all
+}
+
+// cartGoals compare whole jobs under several names. Each peer locks all of them in one request.
+func cartGoals() (all []goal) {
+	for _, least := range []struct {
+		workload       string
+		redis, txLocks float64
+	}{
+		{"cart-5", 0.50, 0.80},
+		{"cart-20", 0.33, 0.70},
+		{"cart-5x16", 0.35, 0.55},
+		{"cart-20x16", 0.17, 0.30},
+	} {
+		all = append(all,
+			goal{least.workload, "fencelock/redis", "redislock", locks, least.redis, 0},
+			goal{least.workload, "fencelock/pg.WithTxLock", xactByHand, locks, least.txLocks, 0},
+			goal{least.workload, "fencelock/pg.NewLease", pgTableName, locks, 0, 0})
 	}
 	return all
 }

@@ -30,12 +30,12 @@ func init() {
 	starters["redlock-3"] = redisStarter(3, testserver.StartRedis)
 	starters["redlock-5"] = redisStarter(5, testserver.StartRedis)
 	register(
-		contender{who: "fencelock/redis", kind: "redis", open: ourRedis(), store: openRedisStore},
+		contender{who: "fencelock/redis", kind: "redis", open: ourRedis(), store: openRedisStore, shop: openFencedRedisShop},
 		contender{who: "fencelock/redis, Passes(0)", kind: "redis", open: ourRedis(fencelock.Passes(0))},
 		contender{who: "SET NX PX + compare-delete", kind: "redis", peer: true, floor: true, sets: true, open: openFloor(nil)},
 		contender{who: "the same, SET in a script", kind: "redis", floor: true, open: openFloor(setNX)},
 		contender{who: "the same, with a token", kind: "redis", floor: true, open: openFloor(setNXToken)},
-		contender{who: "redislock", kind: "redis", peer: true, open: openRedislock(100 * time.Millisecond), store: openRedisStore},
+		contender{who: "redislock", kind: "redis", peer: true, open: openRedislock(100 * time.Millisecond), store: openRedisStore, shop: openRedislockShop},
 		contender{who: "redislock, retry 1 ms", kind: "redis", peer: true, open: openRedislock(time.Millisecond)},
 		contender{who: "redsync", kind: "redis", peer: true, sets: true, open: openRedsync(), store: openRedisStore},
 		contender{who: "redsync, retry 1 ms", kind: "redis", peer: true, sets: true, open: openRedsync(redsync.WithRetryDelay(time.Millisecond))},
