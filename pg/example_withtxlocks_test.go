@@ -47,7 +47,7 @@ func ExampleWithTxLocks() {
 		}, fencelock.Wait(5*time.Second))
 	}
 	if err := transfer(9, 10, 30); err != nil {
-		log.Print(err) // after pg.ErrCommitUnknown, read the data before you try again
+		log.Print(err) // to retry after pg.ErrCommitUnknown, see docs/patterns.md#do-it-once
 		return
 	}
 	fmt.Println("transferred")

@@ -38,6 +38,9 @@ func TestExamples(t *testing.T) {
 	require.Empty(t, testlock.Printed(t, ExampleFence_Do_expiry))
 	require.Equal(t, "3 mugs", server.Do("GET", "{cart:7}:items"))
 	require.InDelta(t, 3600, server.Do("TTL", "{cart:7}:items"), 60)
+	server.Do("SET", "{article:7}:stock", "100")
+	require.Empty(t, testlock.Logged(ExampleFence_Do_once))
+	require.Equal(t, "99", server.Do("GET", "{article:7}:stock"))
 	require.Equal(t, "the replicas are behind, so the lock was released again\n", testlock.Printed(t, ExampleMinReplicas), "there are none")
 	require.Regexp(t, `^\d+\n$`, testlock.Printed(t, ExampleNewTokens))
 
