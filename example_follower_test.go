@@ -15,6 +15,8 @@ import (
 )
 
 // watchLeader calls changed with the Holder of each new leader, and with "" if it knows of none.
+// The Holder can be empty for a moment after an election, and out of date while the lock server is
+// unreachable. The leader can also change right after the answer, so use it only to route requests.
 func watchLeader(ctx context.Context, locker fencelock.Inspector, changed func(leader string)) {
 	for leader := ""; ctx.Err() == nil; {
 		if status, err := locker.Status(ctx, "scheduler"); err == nil && status.Holder != leader {

@@ -25,7 +25,15 @@ func ExampleLister() {
 	// Output: orders/7 web-3 <nil>
 }
 
-// A request takes a lock, and a job in another process ends it.
+// A request takes a lock, and a job in another process ends it. MinHold keeps the lock after the
+// request has released it, and the job calls Break with the token.
+//
+//   - Nothing renews the lock in between, so MinHold must be longer than the job and its time in
+//     the queue together. If the lock has already expired, Break does not harm the next holder.
+//   - If the job ends before the request does, the request gets ErrLost with Finished. Do not
+//     repeat enqueue, because it has succeeded.
+//   - The lock also stays held if enqueue fails, so call Break in that case.
+//   - Do not use a session lock, because it would end when the process of the request exits.
 func ExampleMinHold_backgroundJob() {
 	ctx, server, fence := context.Background(), mem.NewServer(), mem.NewFence()
 	jobs := make(chan fencelock.Token, 1)

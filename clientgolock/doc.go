@@ -22,6 +22,9 @@
 // only at its next renewal, so the overlap can be the margin plus a third of the TTL: 27 s by
 // default.
 //
+// Package elect has no such margin. There, the next leader can begin 0.3 s after the old leader's
+// context has ended, against 5 s here.
+//
 // # The end of a term
 //
 // With ReleaseOnCancel, a clean shutdown releases the lock at once. As with client-go's own locks,

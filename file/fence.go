@@ -24,6 +24,13 @@ import (
 // as long as the file. In a sticky, world-writable parent such as /tmp, PATH.fence must belong to
 // the caller, to root, or to the owner of the file or of the parent.
 //
+// The path must not be a mount point, so in a container, mount the directory and not the file. If
+// several users write the file, create PATH.fence yourself, and let all of them write to it.
+//
+// Put nothing else into PATH.fence. Every call fails if it has an unknown entry that is not hidden,
+// because that could be the damaged record of a token. The draft of a killed writer stays there
+// until the next token is admitted. On Windows, every call returns [errors.ErrUnsupported].
+//
 // No call waits for another one. A context cannot interrupt a system call that hangs.
 type Fence struct {
 	beforeRename func() // lets tests hold a write back between its check and its effect

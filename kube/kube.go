@@ -12,6 +12,10 @@
 // label app.kubernetes.io/managed-by=fencelock. Unlike resourceVersion, tokens go on rising in a
 // new or restored cluster.
 //
+// To avoid the wait at the first use, create the Lease at least 5 s earlier from
+// manifests/lease.yaml. In kube-system, the built-in FlowSchemas give leader election a high
+// priority, but do not match our PATCH requests; manifests/flowschema.yaml does.
+//
 // Check adds the findings "rights", for each missing verb, and "expiry", for a Lease on which the
 // server does not note the time of the last write.
 //

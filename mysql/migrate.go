@@ -13,10 +13,11 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// Migrate creates the tables if they are missing, and brings those of an earlier release up to date,
-// with all rows kept. It may run at every start, in many processes at the same time, and again after
-// an interruption. If the tables are up to date, it only needs the right to read them. The page
-// [docs/upgrading.md] says when the processes of the earlier release must be stopped first.
+// Migrate creates the tables if they are missing, and brings those of an earlier release up to
+// date, with all rows kept. It may run at every start, in many processes at the same time, and
+// again after an interruption. If the tables are up to date, it only needs the right to read them.
+// Otherwise it also needs CREATE, ALTER, INSERT and UPDATE. The page [docs/upgrading.md] says when
+// the processes of the earlier release must be stopped first.
 //
 // If you run your own migrations, use [DDL] for a new database, and [Migrations] for an old one.
 // Of the options, only TablePrefix is allowed here.

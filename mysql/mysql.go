@@ -39,6 +39,13 @@
 // processes wait that long for one reply. These two refuse Galera clusters and replication groups with several primaries,
 // whose servers do not share GET_LOCK and row locks. Their locks are lost when the server becomes read-only.
 //
+// Every sql_mode and isolation level works. completion_type=CHAIN is refused, and autocommit=0
+// costs two more round trips for each statement.
+//
+// Behind ProxySQL, which we have not tested, give WithTxLock, WithFence, Prune, and a Locker with
+// autocommit=0 a pool of their own. They set user variables, which tie the connection to one host
+// group. A later read for another host group fails with error 9006.
+//
 // [docs/mysql.md]: https://github.com/fencelock/fencelock/blob/main/docs/mysql.md
 package mysql
 
@@ -138,6 +145,9 @@ func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, err
 
 // Break takes the lock away from its holder; see fencelock.Breaker. If a session has the lock, Break kills its connection.
 // You must be the same user, or have the right to kill connections of others. Break cannot end a [TxLock], which has no token.
+//
+// The right to kill connections of others is CONNECTION_ADMIN on MySQL, and CONNECTION ADMIN on
+// MariaDB.
 func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) error {
 	return l.engine.Break(ctx, name, t)
 }

@@ -24,6 +24,8 @@ const pruneBatch = 500
 //
 // On a small table, it can wait for an open transaction of [WithTxLock] or [TxLock], and block other
 // names meanwhile. Their leases can then expire, so call it when no long transaction holds a lock.
+//
+// Beyond the grants of a Locker, it needs DELETE on fencelock_locks and fencelock_rows.
 func Prune(ctx context.Context, db *sql.DB, opts ...fencelock.Option) (int64, error) {
 	t, _, err := only("Prune", opts, option.ForTables)
 	if err == nil {

@@ -18,7 +18,8 @@ import (
 // schemas. If the server is full, Check waits for a connection.
 //
 // It writes nothing, and leaves the trial out, unless the server says that it is no replica. MySQL
-// says that only to a user with REPLICATION CLIENT.
+// says that only to a user with REPLICATION CLIENT, and a MariaDB that was once a replica only to
+// one with SLAVE MONITOR.
 //
 // The trial of NewAdvisory and NewRow needs five unused connections of the pool. If SetMaxOpenConns
 // allows fewer, it is left out, so that your work does not wait for it, and its finding has the level

@@ -49,9 +49,11 @@ type TxToken int64
 // DDL, such as CREATE TABLE or TRUNCATE, commits the transaction without an error, and so do LOCK
 // TABLES and START TRANSACTION. That releases the lock, and what you write afterwards is not protected.
 //
-// If two transactions lock several names in different orders, one of them gets a deadlock (error 1213). The server has then
-// rolled tx back: run it again. The same can happen to those who wait for a name that was never used
-// before, if its first holder rolls back. Do not call TxLock after a savepoint to which you may roll back.
+// If two transactions lock several names in different orders, one of them gets a deadlock (error
+// 1213). The server has then rolled tx back: run it again. The same can happen to those who wait
+// for a name that was never used before, if its first holder rolls back. WithTxLock and WithFence
+// retry by themselves, as long as they have not called your function. Do not call TxLock after a
+// savepoint to which you may roll back.
 //
 // Do not use a name for both TxLock and a lease, a lock of NewAdvisory or a token source. They share a counter, which tx keeps
 // locked until it ends. A lease cannot be renewed in the meantime, and may expire.

@@ -23,6 +23,8 @@ import (
 //
 // If it sees a standby, a physical replication slot or a pooler, it probes for Pgpool-II. A server
 // without Pgpool-II then logs a harmless error about the parameter "pool_version".
+//
+// Without pg_read_all_stats, it may be unable to tell whether the standbys are safe.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	return l.engine.Check(ctx, l.driver.checkup())
 }

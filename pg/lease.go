@@ -31,6 +31,10 @@ import (
 // server's clock is set back, the lease of a dead holder ends one TTL after somebody first asks for it. A connection
 // that answers "read-only" is closed, so that the pool moves on to the new primary.
 //
+// Beside a long transaction, such as that of pg_dump, a lease is five times slower after 6,000
+// locks on one name. With hot_standby_feedback, a long transaction on a standby slows it down, too.
+// go test -run '^$' -bench LongTransaction shows the effect.
+//
 // NewLease sends nothing yet, so missing tables and a read-only server are only reported when the Locker is used. A pool
 // with MaxConns 1 is refused.
 func NewLease(pool *pgxpool.Pool, opts ...fencelock.Option) (*Locker, error) {

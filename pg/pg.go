@@ -43,6 +43,11 @@
 //
 // If the role's statement_timeout or lock_timeout ends a statement, we repeat it. After 30 times in a
 // row, a call that does not wait for a lock returns that error.
+//
+// Behind Pgpool-II with load balancing, set disable_load_balance_on_write to trans_transaction or
+// always. With the default, transaction, it sends reads to a standby after a rollback to a
+// savepoint. This package prevents that only for nested transactions, and for a ROLLBACK TO that
+// you send alone through tx.Exec. The values off and dml_adaptive are never safe.
 package pg
 
 import (

@@ -13,6 +13,9 @@ import (
 // Prune deletes the rows of names that nobody has used for a week, and returns the number of names. It may run at any time,
 // and reads the whole table. Call it now and then if you lock names that are used only once, such as order numbers. It leaves
 // the rows of fences alone; delete them with the data that they protect. Of the options, Schema and TablePrefix are allowed.
+//
+// Beyond the privileges of a Locker, it needs DELETE on fencelock_locks, fencelock_queues and
+// fencelock_rows.
 func Prune(ctx context.Context, pool *pgxpool.Pool, opts ...fencelock.Option) (int64, error) {
 	db, _, err := open("Prune", pool, option.ForTables, opts)
 	if err != nil {

@@ -13,6 +13,9 @@ import (
 // all tenants needs Schema. So does a pool whose connections get different search paths in any other
 // way: without Schema, two processes could use different tables and both hold one name.
 //
+// The PrepareConn hook must accept a ctx without a tenant, such as that of a renewal. The
+// connections of session locks run only AfterConnect, and not PrepareConn.
+//
 // Schemas do not separate session locks or [TxLock]: advisory locks belong to the whole database.
 // Use fencelock.Prefix to keep such users, for example staging and production, from blocking each
 // other.

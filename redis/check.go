@@ -29,8 +29,10 @@ var _ fencelock.Checker = (*Locker)(nil)
 // command of the locks, that is the failure of the trial. It writes nothing to a replica.
 //
 // It reads INFO, PUBSUB NUMSUB and CLUSTER INFO, and CONFIG GET for what INFO does not tell. If the
-// server refuses these, the findings have the level unknown. Check cannot see whether anything would
-// promote a replica, so it warns of every one. To mend persistence, see [docs/redis.md#persistence].
+// server refuses these, the findings have the level unknown. Note that the privilege +config|get
+// also lets a user read the passwords in the server's settings. Check cannot see whether anything
+// would promote a replica, so it warns of every one. To mend persistence, see
+// [docs/redis.md#persistence].
 //
 // [docs/redis.md#persistence]: https://github.com/fencelock/fencelock/blob/main/docs/redis.md#persistence
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {

@@ -14,6 +14,16 @@
 // not run against Amazon S3 itself. See [docs/s3.md] for the servers that are safe, the IAM actions
 // and the costs.
 //
+// These are the requests that you pay for:
+//
+//	                                                GET or HEAD  PUT
+//	lock and release a known name                   1            2
+//	renewal, every third of the TTL                 0            1
+//	waiting, per second                             about 1      0
+//	Admit of a new token, or Put                    1            1
+//	Upload after Admit, without your own requests   3            1
+//	the test of conditional writes                  1            4 or 5
+//
 // The objects are DIR/locks/NAME, DIR/fences/NAME/head and DIR/fences/NAME/uploads/…, with names from
 // [cas.SafeName], and at most 256 in DIR/checks/.
 //

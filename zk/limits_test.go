@@ -90,7 +90,7 @@ func TestManyLocksInOneSessionAreReported(t *testing.T) {
 	z := testserver.SharedZooKeeper(t)
 	prefix := testserver.Prefix(t) + strings.Repeat(strings.Repeat("p", 199)+"/", 11) // so that few locks are enough
 	const released = 10
-	fit := (1 << 20) / (57 + len(prefix) + len("000")) // the formula of docs/consensus.md
+	fit := (1 << 20) / (57 + len(prefix) + len("000")) // the formula of the package comment
 	var acquired, acquiredWhenWarned int
 	warnings := warningsOf(t, one(z), func(l *zk.Locker) {
 		for i := range released + fit + 3 {

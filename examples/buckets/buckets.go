@@ -1,5 +1,13 @@
 // Package buckets locks any number of orders with a fixed number of names, so that the records of
 // locks and fences do not grow with the orders. See docs/fencing.md#a-fixed-number-of-names.
+//
+// Buckets have these costs:
+//
+//   - Jobs for unrelated orders wait for each other if the orders are in the same bucket.
+//   - TryAcquire and Wait(0) skip a job while another order holds the bucket. MinHold keeps the
+//     whole bucket locked, so it makes them skip more jobs.
+//   - A job that locks two orders can meet one name twice. A nested WithLock then returns an error,
+//     and so does WithLocks. Remove duplicate names, and take the rest with one WithLocks.
 package buckets
 
 import (

@@ -1,4 +1,17 @@
 // Package migrating contains the code that docs/migrating.md links to. For each library but pglock,
 // it has the old call and the new one, and tests run them against each other. rollout.go takes both
 // locks.
+//
+// These settings and differences are not on the page:
+//
+//   - redislock: its Metadata becomes the option Holder, once for each Locker. Its unlimited
+//     retries end after one expiry if the ctx has no deadline, so they become Wait(expiry).
+//   - rueidislock: use redis.New. Old and new code share a key with Prefix("rueidislock:0:"), once
+//     all services use rueidislock's KeyMajority: 1. It notices a deleted key at once, and
+//     fencelock at the next renewal.
+//   - etcd's concurrency gives the lock to two goroutines that share a session. With fencelock, one
+//     waits for the other.
+//   - pglock: use pgsql.Migrate and pgsql.NewLease on the same *sql.DB, and two roll-outs. Its
+//     record version changes with every heartbeat, so it is not a fencing token. If you store data
+//     in its locks, move that data to a table of your own, behind a fence.
 package migrating

@@ -31,6 +31,14 @@ type oldLocker func(ctx context.Context, name string) (oldLock, error)
 // opts are for the new lock, such as Wait(0) if the old code makes one attempt. If the old code
 // never unlocks, keep the old lock after the work, and pass MinHold. The new lock then stays taken
 // after a failed extension, too.
+//
+// Check these settings:
+//
+//   - Keep the old lock's expiry. If it is below 30 s, as redsync's default of 8 s is, also use it
+//     as the TTL. Otherwise a crashed holder blocks the old instances for longer than before.
+//   - Allow the old lock more retries, because during the second roll-out its holder has to queue
+//     behind the new instances.
+//   - With redislock, give the ctx a deadline, or the retries end after one expiry.
 func withBoth(ctx context.Context, takeOld oldLocker, locker fencelock.Locker, name string,
 	work func(context.Context, fencelock.Token) error, opts ...fencelock.Option,
 ) error {

@@ -37,6 +37,9 @@ func (v mysqlOrder) setTitle(ctx context.Context, title string) error {
 		title, v.token, v.id, v.token)
 }
 
+// update returns an error if no row matches. MySQL also reports 0 affected rows if no value has
+// changed, unless the DSN has clientFoundRows=true. update handles both cases, as long as you add
+// no condition to the WHERE.
 func (v mysqlOrder) update(ctx context.Context, statement string, args ...any) error {
 	tx, err := v.db.BeginTx(ctx, nil)
 	if err != nil {

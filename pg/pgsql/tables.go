@@ -55,6 +55,9 @@ func Migrate(ctx context.Context, db *sql.DB, opts ...fencelock.Option) error {
 // It may run at any time, and reads the whole table. Call it now and then if you lock names that are
 // used only once, such as order numbers. It never deletes a fence. The options are [Schema] and
 // [TablePrefix].
+//
+// Beyond the privileges of a Locker, it needs DELETE on fencelock_locks, fencelock_queues and
+// fencelock_rows.
 func Prune(ctx context.Context, db *sql.DB, opts ...fencelock.Option) (int64, error) {
 	store, _, err := open("pgsql.Prune", db, option.ForTables, opts)
 	if err != nil {

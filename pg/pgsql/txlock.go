@@ -22,6 +22,10 @@ type TxToken int64
 // for a name that you only learn inside the transaction. It does not exclude a lease. Lock several
 // names in the order of slices.Sort, as WithTxLocks does, or two transactions can deadlock.
 //
+// Each name takes an entry in the lock table that all sessions of the server share. With the
+// default settings, it is full at about 12,000 names, and then other programs fail, too. So split
+// such work into several transactions, or move all jobs on that data to leases.
+//
 // It sets no idle timeout, so outside WithTxLock a paused holder blocks the others unless the
 // server has one. Each waiter occupies a connection. Many waiters fill the pool, and leases that
 // are renewed through it then expire. If their process freezes, each of its waiters gets the lock

@@ -14,6 +14,10 @@ import (
 )
 
 // inEnt turns fn into the function of WithTxLock or WithFence.
+//
+// The client that fn gets is new, so register your runtime hooks and interceptors on it. Do not
+// close it. Do not begin a transaction on it either, because that transaction's Rollback would do
+// nothing; return an error instead.
 func inEnt(fn func(*ent.Client) error) func(*sql.Tx) error {
 	return func(tx *sql.Tx) error {
 		driver := entsql.NewDriver(dialect.Postgres, entsql.Conn{ExecQuerier: tx})
