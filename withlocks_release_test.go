@@ -180,3 +180,43 @@ func TestWithMinHoldNoReleaseIsGivenUpEarly(t *testing.T) {
 		require.Equal(t, 4*5*time.Second, took)
 	})
 }
+
+// hooked is a Locker that calls a function after each release.
+type hooked struct {
+	fencelock.Locker
+	afterRelease func()
+}
+
+func (h hooked) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	lock, err := h.Locker.Acquire(ctx, name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return hookedLock{lock, h.afterRelease}, nil
+}
+
+type hookedLock struct {
+	fencelock.Lock
+	afterRelease func()
+}
+
+func (l hookedLock) Release(ctx context.Context) error {
+	defer l.afterRelease()
+	return l.Lock.Release(ctx)
+}
+
+func TestAReleaseThatPanicsLeavesNoOtherLockHeld(t *testing.T) {
+	server := mem.NewServer()
+	locker := hooked{newLocker(server), func() { panic("a bug") }}
+	require.Panics(t, func() { _ = fencelock.WithLocks(t.Context(), locker, numberedNames(3), nothing) })
+	require.Empty(t, server.Held())
+}
+
+func TestTheContextOfTheFunctionEndsBeforeTheFirstRelease(t *testing.T) {
+	var inner context.Context
+	locker := hooked{newLocker(mem.NewServer()), func() { require.Error(t, inner.Err()) }}
+	require.NoError(t, fencelock.WithLocks(t.Context(), locker, numberedNames(3), func(ctx context.Context, _ []fencelock.Token) error {
+		inner = ctx
+		return nil
+	}))
+}

@@ -3,6 +3,8 @@ package fencelock_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -217,4 +219,53 @@ func TestWithLocksDoesNotWaitForTheServerOnceItsTimeIsUsedUp(t *testing.T) {
 		server.Resume()
 		require.NoError(t, locker.Close(t.Context()))
 	})
+}
+
+// A ctx or a stack that grows with each name makes 10,000 names cost seconds.
+func TestWithLocksNestsNothingForEachName(t *testing.T) {
+	locker := newLocker(mem.NewServer())
+	depths := func(names int) (contexts, frames int) {
+		err := fencelock.WithLocks(t.Context(), locker, numberedNames(names), func(ctx context.Context, _ []fencelock.Token) error {
+			contexts, frames = strings.Count(fmt.Sprint(ctx), ".With"), runtime.Callers(0, make([]uintptr, 1000))
+			return nil
+		})
+		require.NoError(t, err)
+		return contexts, frames
+	}
+	fewContexts, fewFrames := depths(2)
+	manyContexts, manyFrames := depths(100)
+	require.Positive(t, fewContexts)
+	require.Equal(t, fewContexts, manyContexts)
+	require.Equal(t, fewFrames, manyFrames)
+}
+
+func TestAFailedFunctionKeepsItsErrorBesideEachLoss(t *testing.T) {
+	server, failed := mem.NewServer(), errors.New("failed")
+	err := fencelock.WithLocks(t.Context(), newLocker(server), []string{"c", "b", "a"}, func(context.Context, []fencelock.Token) error {
+		server.Expire("b")
+		server.Expire("c")
+		return failed
+	})
+	require.ErrorIs(t, err, failed)
+	require.ErrorContains(t, err, `"c"`)
+	var lost *fencelock.LostError
+	require.ErrorAs(t, err, &lost)
+	require.Equal(t, "b", lost.Name)
+	require.False(t, lost.Finished)
+}
+
+func TestTheFunctionOfWithLocksIsInsideEachOfItsLocks(t *testing.T) {
+	locker, names := newLocker(mem.NewServer()), []string{"a", "b", "c"}
+	var inner context.Context
+	err := fencelock.WithLock(t.Context(), locker, "outer", func(ctx context.Context, _ fencelock.Token) error {
+		return fencelock.WithLocks(ctx, locker, names, func(ctx context.Context, _ []fencelock.Token) error {
+			for _, name := range append(names, "outer") {
+				require.ErrorContains(t, fencelock.WithLocks(ctx, locker, []string{name}, nothing), "for itself")
+			}
+			inner = ctx
+			return nil
+		})
+	})
+	require.NoError(t, err)
+	require.ErrorIs(t, inner.Err(), context.Canceled)
 }
