@@ -13,6 +13,7 @@ type group struct {
 	locker  Locker
 	opts    []Option
 	lose    context.CancelCauseFunc // ends the wait, and the ctx of the function
+	extra   *option.ExtraCalls      // nil if the calls of the Locker go in turn
 	members []*member               // the locks that it has, in byte order
 	called  bool                    // the function has been called
 }
@@ -25,14 +26,18 @@ type member struct {
 	released  error       // the result of its release
 }
 
-// acquire gets the locks of names, which are sorted.
+// acquire gets the locks of names, which are sorted. It waits for a name only while it holds no later
+// one, so that callers cannot deadlock.
 func (g *group) acquire(ctx context.Context, names []string) error {
-	for _, name := range names {
-		lock, err := g.locker.Acquire(ctx, name, g.opts...)
+	failedTries := make([]bool, len(names))
+	for next := 0; next < len(names); next = len(g.members) { // each round adds at least one member
+		lock, err := g.locker.Acquire(ctx, names[next], g.opts...)
 		if err != nil {
 			return err
 		}
-		g.add(name, lock)
+		g.add(names[next], lock)
+		g.extra = extraCallsOf(g.locker, lock)
+		g.tryAhead(ctx, names[next+1:], failedTries[next+1:])
 	}
 	return nil
 }

@@ -1,0 +1,96 @@
+package fencelock
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/fencelock/fencelock/internal/option"
+)
+
+// This file only saves round trips; the workload cart in bench/ measures the gain. No error comes
+// from here: a name whose try fails is then acquired as if it had not been tried.
+
+// aheadLimit ends a try that gets no answer, for example from a shard that is frozen. Until then,
+// the call holds later names that others could use.
+const aheadLimit = time.Second
+
+// extraCallsOf returns the limit on overlapping calls of l, which has granted lock, or nil if its
+// calls must go in turn. Those of a wrapper must. If it dropped our options, each try would wait,
+// out of order, and callers could deadlock.
+func extraCallsOf(l Locker, lock Lock) *option.ExtraCalls {
+	own, ok := lock.(option.Configured)
+	if !ok {
+		return nil
+	}
+	if extra := own.LockerOptions().ExtraCalls; extra.BelongsTo(l) {
+		return extra
+	}
+	return nil
+}
+
+// tryAhead tries the next names side by side. It keeps the locks before the first try that fails,
+// and gives back the others. It sets failed[i] if the try of names[i] fails, and stops short of such
+// a name the next time, because the locks after that one would probably be given back again.
+func (g *group) tryAhead(ctx context.Context, names []string, failed []bool) {
+	// Two calls with Wait(0) could each get one of their common names, and then neither would run.
+	if g.extra == nil || !g.members[0].wouldWait(g.opts) {
+		return
+	}
+	wanted := min(len(names), 1+option.MaxExtraCalls)
+	if i := slices.Index(failed[:wanted], true); i >= 0 {
+		wanted = i
+	}
+	if wanted < 2 {
+		return
+	}
+	extra, done := g.extra.Reserve(wanted - 1)
+	defer done()
+	if extra == 0 {
+		return
+	}
+
+	opts, locks := append(slices.Clip(g.opts), asTryAhead), make([]Lock, 1+extra)
+	sideBySide(len(locks), func(i int) {
+		lock, err := g.locker.Acquire(ctx, names[i], opts...)
+		locks[i], failed[i] = lock, err != nil
+	})
+	for i, lock := range locks {
+		if failed[i] {
+			giveBack(ctx, locks[i:])
+			return
+		}
+		g.add(names[i], lock)
+	}
+}
+
+// asTryAhead is the option that makes a try of Acquire. Wait(0) would not do, because nothing limits
+// its attempt.
+func asTryAhead(s *option.Set) {
+	if !s.Given(option.Wait) || s.Wait > aheadLimit {
+		Wait(aheadLimit)(s)
+	}
+	s.Once, s.Ahead = true, true
+}
+
+// giveBack releases those of locks that are not nil. No work has run under them, so they have no
+// MinHold, and their loss does not matter. The Locker repeats a release that gets no answer.
+func giveBack(ctx context.Context, locks []Lock) {
+	ctx = option.CancelMinHold(ctx)
+	locks = slices.DeleteFunc(slices.Clone(locks), func(lock Lock) bool { return lock == nil })
+	sideBySide(len(locks), func(i int) { _ = releaseWithin(ctx, locks[i], aheadLimit) })
+}
+
+// sideBySide calls f(0) to f(n-1) at the same time, and returns when all have returned. It calls
+// f(0) in the caller's goroutine.
+func sideBySide(n int, f func(i int)) {
+	var others sync.WaitGroup
+	defer others.Wait()
+	for i := 1; i < n; i++ {
+		others.Go(func() { f(i) })
+	}
+	if n > 0 {
+		f(0)
+	}
+}

@@ -1,0 +1,331 @@
+package fencelock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/mem"
+)
+
+const roundTrip = 10 * time.Millisecond
+
+// newOverlappingLocker returns a distant Locker whose calls may overlap, as those of Redis do.
+func newOverlappingLocker(server *mem.Server, opts ...fencelock.Option) *mem.Locker {
+	locker := new(mem.Locker)
+	*locker = *newLocker(server, append(opts, func(s *option.Set) { s.ExtraCalls = option.NewExtraCalls(locker) })...)
+	locker.Link().Delay(roundTrip)
+	return locker
+}
+
+// namesOf returns n names that no other caller has.
+func namesOf(caller, n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprint(caller, "/", i))
+	}
+	return names
+}
+
+func TestManyNamesTakeFewRoundTrips(t *testing.T) {
+	for n, trips := range map[int]time.Duration{1: 2, 2: 3, 5: 3, 100: 3, 1000: 12} {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			locker, names, start := newOverlappingLocker(server), numberedNames(n), time.Now()
+			require.NoError(t, fencelock.WithLocks(t.Context(), locker, names, func(ctx context.Context, tokens []fencelock.Token) error {
+				require.ElementsMatch(t, names, server.Held())
+				require.ErrorContains(t, fencelock.WithLock(ctx, locker, names[n/2], noWork), "for itself")
+				return nil
+			}))
+			require.Equal(t, trips*roundTrip, time.Since(start), n)
+			require.Empty(t, server.Held())
+		})
+	}
+}
+
+// Renewals queue behind the requests, and would come too late.
+func TestABurstOfCallsQueuesFewRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := newOverlappingLocker(server)
+		var all sync.WaitGroup
+		for i := range 20 {
+			all.Go(func() { assert.NoError(t, fencelock.WithLocks(t.Context(), locker, namesOf(i, 100), nothing)) })
+		}
+		time.Sleep(3 * roundTrip / 2)
+		require.Less(t, len(server.Held()), 300)
+		all.Wait()
+	})
+}
+
+func TestWithLocksHoldsNoLaterNameWhileItWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, events := mem.NewServer(), map[fencelock.EventKind]int{}
+		locker := newOverlappingLocker(server, fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+			assert.NoError(t, e.Err, "the caller sees no refusal, so neither must its metrics")
+			events[e.Kind]++
+		}))
+		names := []string{"e", "d", "c", "b", "a"}
+		server.Steal("c", time.Second)
+		time.AfterFunc(time.Second/2, func() { assert.Equal(t, []string{"a", "b", "c"}, server.Held()) })
+		require.NoError(t, fencelock.WithLocks(t.Context(), locker, names, func(ctx context.Context, tokens []fencelock.Token) error {
+			for i, name := range names {
+				status, err := locker.Status(ctx, name)
+				require.NoError(t, err)
+				require.Equal(t, status.Token, tokens[i], name)
+			}
+			return nil
+		}, fencelock.MinHold(time.Hour)))
+		require.NoError(t, locker.Close(t.Context()))
+		require.Len(t, server.Held(), 5)
+		require.Equal(t, 7, events[fencelock.EventAcquire])
+		require.Equal(t, 7, events[fencelock.EventRelease])
+	})
+}
+
+func TestManyHeldNamesCostAtMostTwoGrantsEach(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, grants := mem.NewServer(), 0
+		locker := newOverlappingLocker(server, fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+			if e.Kind == fencelock.EventAcquire {
+				grants++
+			}
+		}))
+		var names []string
+		for i := range 100 {
+			if names = append(names, fmt.Sprintf("%02d", i)); i%4 == 1 {
+				server.Steal(names[i], time.Duration(i)*time.Second)
+			}
+		}
+		require.NoError(t, fencelock.WithLocks(t.Context(), locker, names, nothing))
+		require.NoError(t, locker.Close(t.Context()))
+		require.LessOrEqual(t, grants, 200)
+	})
+}
+
+// The process may exit as soon as WithLocks has returned.
+func TestWithLocksWaitsForTheLocksThatItGivesBack(t *testing.T) {
+	for wait := range time.Duration(60) {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			locker := newOverlappingLocker(server)
+			locker.Link().Delay(0)
+			locker.Link().Jitter(roundTrip)
+			server.Steal("1", time.Hour)
+			require.Error(t, fencelock.WithLocks(t.Context(), locker, numberedNames(40), nothing, fencelock.Wait(wait*time.Millisecond)))
+			require.Equal(t, []string{"1"}, server.Held())
+			require.NoError(t, locker.Close(t.Context()))
+		})
+	}
+}
+
+func TestAShortWaitReturnsErrHeldAndLeavesNothing(t *testing.T) {
+	for _, wait := range []time.Duration{0, 21 * time.Millisecond, 35 * time.Millisecond, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			locker := newOverlappingLocker(server)
+			server.Steal("b", time.Hour)
+			err := fencelock.WithLocks(t.Context(), locker, []string{"a", "b", "c", "d"}, nothing,
+				fencelock.Wait(wait), fencelock.MinHold(time.Hour))
+			require.ErrorIs(t, err, fencelock.ErrHeld, wait)
+			require.Equal(t, []string{"b"}, server.Held(), wait)
+			require.NoError(t, locker.Close(t.Context()))
+		})
+	}
+}
+
+func TestWaitLimitsTriesThatGetNoAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker, start := newOverlappingLocker(server), time.Now()
+		time.AfterFunc(roundTrip/2, server.Pause)
+		err := fencelock.WithLocks(t.Context(), locker, numberedNames(40), nothing, fencelock.Wait(time.Second))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NotErrorIs(t, err, fencelock.ErrHeld)
+		require.Less(t, time.Since(start), 7*time.Second, "the wait, and the release of the first name")
+		server.Resume()
+		require.NoError(t, locker.Close(t.Context()))
+		require.Empty(t, server.Held())
+	})
+}
+
+func TestNamesWhoseTriesFailGoInTurnAndCauseNoEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := newOverlappingLocker(server, fencelock.Observe(func(_ context.Context, e fencelock.Event) { assert.NoError(t, e.Err) }))
+		time.AfterFunc(roundTrip/2, func() { server.Fail(errors.New("broken")) })
+		time.AfterFunc(3*roundTrip/2, func() { server.Fail(nil) })
+		require.NoError(t, fencelock.WithLocks(t.Context(), locker, numberedNames(5), nothing))
+		require.NoError(t, locker.Close(t.Context()))
+		require.Empty(t, server.Held())
+	})
+}
+
+func TestCloseDuringTheTriesGivesErrClosed(t *testing.T) {
+	for range 20 {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			locker := newOverlappingLocker(server)
+			time.AfterFunc(3*roundTrip/2, func() { assert.NoError(t, locker.Close(context.Background())) })
+			require.ErrorIs(t, fencelock.WithLocks(t.Context(), locker, numberedNames(5), nothing), fencelock.ErrClosed)
+			require.NoError(t, locker.Close(t.Context()))
+			require.Empty(t, server.Held())
+		})
+	}
+}
+
+func TestASilentServerDelaysOverlappingReleasesOnlyOnce(t *testing.T) {
+	for _, ttl := range []time.Duration{3 * time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			locker := newOverlappingLocker(server, fencelock.TTL(ttl))
+			var end time.Time
+			require.NoError(t, fencelock.WithLocks(t.Context(), locker, numberedNames(400), func(context.Context, []fencelock.Token) error {
+				server.Pause()
+				end = time.Now()
+				return nil
+			}))
+			require.LessOrEqual(t, time.Since(end), 5*time.Second)
+			server.Resume()
+			time.Sleep(10 * time.Second)
+			require.Empty(t, server.Held())
+			require.NoError(t, locker.Close(t.Context()))
+		})
+	}
+}
+
+// Side by side, each could get one of the common names, and a cron job would run nowhere.
+func TestOneOfTwoCallsThatDoNotWaitRuns(t *testing.T) {
+	for range 100 {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			var ran atomic.Int32
+			var both sync.WaitGroup
+			for _, own := range []string{"a", "b"} {
+				locker := newOverlappingLocker(server, fencelock.Wait(0))
+				locker.Link().Jitter(roundTrip)
+				both.Go(func() {
+					if fencelock.WithLocks(t.Context(), locker, []string{own, "x", "y", "z"}, nothing, fencelock.MinHold(time.Hour)) == nil {
+						ran.Add(1)
+					}
+				})
+			}
+			both.Wait()
+			require.EqualValues(t, 1, ran.Load())
+		})
+	}
+}
+
+// optionless embeds the Locker's own type and returns its locks, but drops the options. So each of
+// its calls waits.
+type optionless struct{ *mem.Locker }
+
+func (l optionless) Acquire(ctx context.Context, name string, _ ...fencelock.Option) (fencelock.Lock, error) {
+	return l.Locker.Acquire(ctx, name)
+}
+
+func TestOverlappingCallsAllFinish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var inUse [12]atomic.Bool
+		var all sync.WaitGroup
+		for i := range 4 {
+			own := newOverlappingLocker(server)
+			own.Link().Jitter(roundTrip)
+			locker := []fencelock.Locker{own, optionless{own}}[i%2]
+			for range 3 {
+				all.Go(func() {
+					for range 20 {
+						picked := rand.Perm(len(inUse))[:1+rand.IntN(8)]
+						var names []string
+						for _, i := range picked {
+							names = append(names, fmt.Sprint(i))
+						}
+						assert.NoError(t, fencelock.WithLocks(ctx, locker, names, func(context.Context, []fencelock.Token) error {
+							for _, i := range picked {
+								assert.False(t, inUse[i].Swap(true), "two hold %d", i)
+								defer inUse[i].Store(false)
+							}
+							time.Sleep(roundTrip)
+							return nil
+						}))
+					}
+				})
+			}
+		}
+		all.Wait()
+		time.Sleep(time.Second)
+		require.Empty(t, server.Held())
+	})
+}
+
+// Otherwise a try on a frozen shard would keep the call's names on healthy ones.
+func TestATryEndsAfterASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		var failures atomic.Int32
+		locker := newOverlappingLocker(server, fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+			if e.Err != nil {
+				failures.Add(1)
+			}
+		}))
+		time.AfterFunc(roundTrip/2, server.Pause) // the first name has been granted
+		time.AfterFunc(2*time.Second, server.Resume)
+		time.AfterFunc(2*time.Second+roundTrip/2, func() { assert.NotContains(t, server.Held(), "d", "its try has not ended") })
+		require.NoError(t, fencelock.WithLocks(t.Context(), locker, []string{"a", "b", "c", "d"}, nothing))
+		require.NoError(t, locker.Close(t.Context()))
+		require.Zero(t, failures.Load())
+	})
+}
+
+func TestGivingBackWaitsOnlyASecondForASilentServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker, start := newOverlappingLocker(server), time.Now()
+		server.Steal("b", time.Hour)
+		time.AfterFunc(3*roundTrip/2, server.Pause) // the tries have arrived
+		err := fencelock.WithLocks(t.Context(), locker, []string{"a", "b", "c"}, nothing, fencelock.Wait(time.Second))
+		took := time.Since(start)
+		server.Resume()
+		require.Error(t, err)
+		require.Less(t, took, 7*time.Second, "the wait, and the release of the first name")
+		require.NoError(t, locker.Close(t.Context()))
+		require.Equal(t, []string{"b"}, server.Held())
+	})
+}
+
+func TestReleasesShareTheExtraCallsOfTheirLocker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const callers, names = 20, 100
+		server := mem.NewServer()
+		locker, finish := newOverlappingLocker(server), make(chan struct{})
+		var all, holding sync.WaitGroup
+		holding.Add(callers)
+		for i := range callers {
+			all.Go(func() {
+				assert.NoError(t, fencelock.WithLocks(t.Context(), locker, namesOf(i, names), func(context.Context, []fencelock.Token) error {
+					holding.Done()
+					<-finish
+					return nil
+				}))
+			})
+		}
+		holding.Wait()
+		close(finish)
+		synctest.Wait()
+		require.Len(t, server.Held(), callers*names-callers-option.MaxExtraCalls)
+		all.Wait()
+	})
+}
