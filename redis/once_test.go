@@ -1,0 +1,50 @@
+package redis_test
+
+import (
+	"context"
+	"crypto/rand"
+	"testing"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/jobtest"
+	"github.com/fencelock/fencelock/redis"
+)
+
+func TestAJobThatStoresItsIDSellsOnceAlthoughItIsRetried(t *testing.T) {
+	t.Parallel()
+	for name, newID := range map[string]func() string{
+		"a new id for each run":   rand.Text,
+		"one id for all replicas": func() string { return "2026-12-01" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := testserver.StartRedis(t)
+			ctx, admin := t.Context(), dial(t, server.Addr())
+			reset := func() error {
+				if err := admin.FlushAll(ctx).Err(); err != nil {
+					return err
+				}
+				return admin.Set(ctx, "{article:7}:stock", 100, 0).Err()
+			}
+			read := func() (int, error) { return admin.Get(ctx, "{article:7}:stock").Int() }
+
+			jobtest.Run(t, reset, read, func(ctx context.Context, p *jobtest.Process) error {
+				client := goredis.NewClient(&goredis.Options{Addr: server.Addr(), Dialer: p.DialContext})
+				defer client.Close()
+				fence, err := redis.NewFence(client)
+				if err != nil {
+					return err
+				}
+				order := newID()
+				for range 3 {
+					if err = sell(ctx, p.Locker(), fence, order, 7); err == nil {
+						break
+					}
+				}
+				return err
+			})
+		})
+	}
+}
