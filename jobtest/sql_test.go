@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"net"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -14,19 +12,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-	"google.golang.org/grpc"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/etcd"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/jobtest"
 	"github.com/fencelock/fencelock/mysql"
 	"github.com/fencelock/fencelock/pg"
 )
 
-// The module mongo has the tests on MongoDB.
+// Packages etcd and mongo have the tests on their stores. Here, their clients would get into the
+// go.sum of everybody who imports jobtest.
 
 // sqlServer is PostgreSQL or MySQL.
 type sqlServer interface {
@@ -162,71 +157,4 @@ func TestMySQL(t *testing.T) {
 		return tx.Commit()
 	}
 	require.Contains(t, s.failure(t, open(commitAfterRelease)), wrongData)
-}
-
-type etcdPut func(ctx context.Context, c *clientv3.Client, token fencelock.Token, n string) error
-
-func fencedPut(ctx context.Context, c *clientv3.Client, token fencelock.Token, n string) error {
-	fence, err := etcd.NewFence(c)
-	if err != nil {
-		return err
-	}
-	return fence.Put(ctx, "n", token, "n", n)
-}
-
-func plainPut(ctx context.Context, c *clientv3.Client, _ fencelock.Token, n string) error {
-	_, err := c.Put(ctx, "n", n)
-	return err
-}
-
-func etcdCounter(addr string, put etcdPut) jobtest.Job {
-	return func(ctx context.Context, p *jobtest.Process) error {
-		dial := grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return p.DialContext(ctx, "tcp", addr)
-		})
-		client, err := clientv3.New(clientv3.Config{
-			Endpoints: []string{addr}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{dial},
-		})
-		if err != nil {
-			return err
-		}
-		defer client.Close()
-		fence, err := etcd.NewFence(client)
-		if err != nil {
-			return err
-		}
-		add := func(ctx context.Context, token fencelock.Token) error {
-			got, getErr := fence.Get(ctx, "n", token, "n")
-			if getErr != nil {
-				return getErr
-			}
-			n, _ := strconv.Atoi(string(got.Kvs[0].Value))
-			return put(ctx, client, token, strconv.Itoa(n+1))
-		}
-		return fencelock.WithLock(ctx, p.Locker(), "n", add)
-	}
-}
-
-func TestEtcd(t *testing.T) {
-	long(t)
-	addr := testserver.StartEtcd(t).Addr()
-	admin, err := clientv3.New(clientv3.Config{Endpoints: []string{addr}, Logger: zap.NewNop()})
-	require.NoError(t, err)
-	defer admin.Close()
-	s := store{
-		reset: func() error { return plainPut(t.Context(), admin, 0, "100") },
-		read: func() (string, error) {
-			got, getErr := admin.Get(t.Context(), "n")
-			if getErr != nil {
-				return "", getErr
-			}
-			return string(got.Kvs[0].Value), nil
-		},
-	}
-	jobtest.Run(t, s.reset, s.read, etcdCounter(addr, fencedPut))
-
-	failure := s.failure(t, etcdCounter(addr, plainPut))
-	require.Contains(t, failure, wrongData)
-	require.Contains(t, failure, "a request on connection 1 at "+bodyOf(plainPut),
-		"although gRPC sends from a goroutine of its own")
 }
