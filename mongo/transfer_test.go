@@ -3,21 +3,16 @@ package mongo_test
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"sync"
-	"sync/atomic"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.mongodb.org/mongo-driver/v2/bson"
-	"go.mongodb.org/mongo-driver/v2/event"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
-	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/jobtest"
 	mongolock "github.com/fencelock/fencelock/mongo"
 )
 
@@ -29,24 +24,19 @@ func uri(t *testing.T) string {
 	return "mongodb://" + testserver.SharedMongoDB(t).Addr() + "/?w=1&appName=" + t.Name()
 }
 
-func connectToBank(t *testing.T, monitor *event.CommandMonitor) (*mongo.Database, *mongolock.Locker) {
-	client, err := mongo.Connect(options.Client().ApplyURI(uri(t)).SetMonitor(monitor))
+// newBank gives each customer 100.
+func newBank(t *testing.T) (*mongo.Database, *mongolock.Locker) {
+	client, err := mongo.Connect(options.Client().ApplyURI(uri(t)))
 	require.NoError(t, err)
 	t.Cleanup(func() { client.Disconnect(context.WithoutCancel(t.Context())) })
 	db := client.Database("bank")
-	locker, err := mongolock.New(db.Collection("locks"))
-	return db, testlock.Open(t, locker, err)
-}
-
-// newBank gives each customer 100.
-func newBank(t *testing.T) (*mongo.Database, *mongolock.Locker) {
-	db, locker := connectToBank(t, nil)
 	require.NoError(t, db.Drop(t.Context()))
 	for _, id := range customers {
-		_, err := db.Collection("accounts").InsertOne(t.Context(), bson.M{"_id": id, "balance": 100})
+		_, err = db.Collection("accounts").InsertOne(t.Context(), bson.M{"_id": id, "balance": 100})
 		require.NoError(t, err)
 	}
-	return db, locker
+	locker, err := mongolock.New(db.Collection("locks"))
+	return db, testlock.Open(t, locker, err)
 }
 
 // audit checks that n payments are recorded, and that they explain every balance.
@@ -95,35 +85,44 @@ func TestTheExampleTriesFiveTimes(t *testing.T) {
 	audit(t, db, 1)
 }
 
-// At every seventh request for an account, all locks expire without their holders' knowledge.
-func TestRacingTransfersWithLostLocksKeepTheirSum(t *testing.T) {
-	db, _ := newBank(t)
-	var requests, paid, refused atomic.Int64
-	expire := &event.CommandMonitor{Started: func(_ context.Context, e *event.CommandStartedEvent) {
-		if on, _ := e.Command.Lookup(e.CommandName).StringValueOK(); on == "accounts" && requests.Add(1)%7 == 0 {
-			_, err := db.Collection("locks").UpdateMany(t.Context(), bson.M{}, bson.M{"$set": bson.M{"expires": nil}})
-			assert.NoError(t, err)
-		}
-	}}
-	var workers sync.WaitGroup
-	for worker := range 6 {
-		own, locker := connectToBank(t, expire)
-		workers.Go(func() {
-			for i := worker; i < 1000 && (paid.Load() < 30 || refused.Load() < 10); i++ {
-				switch err := pay(t.Context(), locker, own, payment{rand.Text(), customers[i%3], customers[(i+1)%3], 1}); {
-				case err == nil:
-					paid.Add(1)
-				case errors.Is(err, fencelock.ErrStale):
-					refused.Add(1)
-				default:
-					t.Log(err)
-				}
-			}
-		})
+// books is what a payment changes.
+type books struct {
+	Accounts []account // in the order of their ids
+	Payments int64
+}
+
+func readBooks(ctx context.Context, db *mongo.Database) (b books, err error) {
+	cursor, err := db.Collection("accounts").Find(ctx, bson.M{}, options.Find().SetSort(bson.M{"_id": 1}))
+	if err != nil {
+		return b, err
 	}
-	workers.Wait()
-	t.Logf("%d transfers were made, and %d refused", paid.Load(), refused.Load())
-	audit(t, db, int(paid.Load()))
-	require.Positive(t, paid.Load())
-	require.Positive(t, refused.Load(), "no holder was overtaken, so this test proves nothing")
+	if err = cursor.All(ctx, &b.Accounts); err != nil {
+		return b, err
+	}
+	b.Payments, err = db.Collection("payments").CountDocuments(ctx, bson.M{})
+	return b, err
+}
+
+func TestTheExampleSurvivesEveryPause(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make long-mongo runs it")
+	}
+	db, _ := newBank(t)
+	address := uri(t)
+	reset := func() error {
+		if _, err := db.Collection("payments").DeleteMany(t.Context(), bson.M{}); err != nil {
+			return err
+		}
+		_, err := db.Collection("accounts").UpdateMany(t.Context(), bson.M{}, bson.M{"$set": bson.M{"balance": 100}})
+		return err
+	}
+	read := func() (books, error) { return readBooks(t.Context(), db) }
+	jobtest.Run(t, reset, read, func(ctx context.Context, p *jobtest.Process) error {
+		client, err := mongo.Connect(options.Client().ApplyURI(address).SetDialer(p))
+		if err != nil {
+			return err
+		}
+		defer client.Disconnect(ctx)
+		return pay(ctx, p.Locker(), client.Database("bank"), payment{rand.Text(), "ann", "bob", 30})
+	})
 }

@@ -50,40 +50,6 @@ func memLocker(t *testing.T, server *mem.Server, ttl time.Duration) *mem.Locker 
 	return testlock.Open(t, locker, err)
 }
 
-func TestAFormerHolderCannotWriteBetweenTheReadAndTheWrite(t *testing.T) {
-	t.Parallel()
-	for name, open := range cartListings {
-		t.Run(name, func(t *testing.T) {
-			ctx, server := testlock.Long(t), mem.NewServer()
-			db, add := open(t)
-			// With this TTL, the former holder does not notice its loss, and its write reaches the fence.
-			former, successor := memLocker(t, server, time.Hour), memLocker(t, server, time.Hour)
-			for _, want := range []int{10, 20} { // the first round finds no row
-				paused, resume, late := make(chan struct{}), make(chan struct{}), make(chan error, 1)
-				go func() {
-					late <- add(ctx, former, func(context.Context, int64) (int64, error) {
-						close(paused)
-						<-resume
-						return 1, nil
-					})
-				}()
-				select {
-				case <-paused:
-				case err := <-late:
-					t.Fatal("the job did not ask for a price:", err)
-				}
-				server.Expire("carts/7")
-				require.NoError(t, add(ctx, successor, func(context.Context, int64) (int64, error) {
-					close(resume)
-					require.ErrorIs(t, <-late, fencelock.ErrStale)
-					return 10, nil
-				}))
-				require.Equal(t, want, queryInt(t, db, "SELECT total FROM carts"))
-			}
-		})
-	}
-}
-
 // The fence alone would keep the total right, too, but it would fail the jobs.
 func TestJobsOnOneCartWaitForEachOther(t *testing.T) {
 	t.Parallel()
