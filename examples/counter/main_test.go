@@ -1,7 +1,7 @@
 package main
 
 import (
-	"os"
+	"context"
 	"sync"
 	"testing"
 
@@ -9,55 +9,33 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/examples/internal/pagetest"
 	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/redis"
+	"github.com/fencelock/fencelock/jobtest"
 )
 
-// asProgram makes the test binary run the program instead of the tests.
-const asProgram = "FENCELOCK_TEST_PROGRAM"
+func TestIncrement(t *testing.T) {
+	addr := startRedis(t) // a server that is only for tests
+	admin := goredis.NewClient(&goredis.Options{Addr: addr})
+	defer admin.Close()
+	reset := func() error { return admin.Set(t.Context(), "counter", 0, 0).Err() }
+	read := func() (int, error) { return admin.Get(t.Context(), "counter").Int() }
 
-func TestMain(m *testing.M) {
-	if os.Getenv(asProgram) != "" {
-		main()
-		return
-	}
-	m.Run()
+	jobtest.Run(t, reset, read, func(ctx context.Context, p *jobtest.Process) error {
+		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: p.DialContext})
+		defer client.Close()
+		return increment(ctx, client, p.Locker())
+	})
 }
 
-// The program runs in a process of its own, because it exits after the refusal.
-func TestALateWriteIsRefused(t *testing.T) {
-	server := testserver.StartRedis(t)
-	server.Do("SET", "counter", "41")
-	proxy := testserver.NewRedisProxy(t, server.Addr())
-	write := proxy.Hold(func(request []string) bool { return request[len(request)-1] == "42" })
-	self, err := os.Executable()
-	require.NoError(t, err)
-	late := testserver.Start(t, testserver.Command{
-		Path: self, Dir: t.TempDir(), Env: []string{asProgram + "=1", "REDIS_ADDR=" + proxy.Addr()},
+func startRedis(t *testing.T) (addr string) { return testserver.StartRedis(t).Addr() }
+
+func TestTheREADMEShowsARealFailure(t *testing.T) {
+	pagetest.RequireFailure(t, "../../README.md", "TestIncrement", pagetest.Mistake{
+		File:  "main.go",
+		Right: "fence.Set(ctx, name, token, key, n+1)",
+		Wrong: "client.Set(ctx, key, n+1, 0).Err()",
 	})
-	write.Wait()
-	late.Pause() // or go-redis could send the write again, past the proxy's trap
-
-	client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})
-	defer client.Close()
-	fence, err := redis.NewFence(client)
-	require.NoError(t, err)
-	require.ErrorIs(t, fence.Set(t.Context(), "counter", 1, "counter", 0), fencelock.ErrStale, "the read shuts out former holders")
-
-	server.Do("DEL", "fencelock/counter")
-	t.Setenv("REDIS_ADDR", server.Addr())
-	main()
-	main()
-	requests := func() int { return server.Calls("EVALSHA", "SET") }
-	before := requests()
-	write.Release()
-	testlock.Eventually(t, func() bool { return requests() > before }, "the late write arrives")
-	late.Resume()
-	testlock.Eventually(t, func() bool { return !late.Alive() }, "the program exits")
-	require.Equal(t, "43", server.Do("GET", "counter"))
-	require.Regexp(t, "is stale|no longer held", late.Log()) // a renewal may come before the fence's reply
 }
 
 func TestNoAdditionIsLost(t *testing.T) {
