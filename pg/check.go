@@ -24,7 +24,9 @@ import (
 // If it sees a standby, a physical replication slot or a pooler, it probes for Pgpool-II. A server
 // without Pgpool-II then logs a harmless error about the parameter "pool_version".
 //
-// Without pg_read_all_stats, it may be unable to tell whether the standbys are safe.
+// Without pg_read_all_stats, it may be unable to tell whether the standbys are safe. A standby that
+// has stopped answering counts as connected until wal_sender_timeout has passed. During that time,
+// Check cannot report it as missing, and its trial times out instead.
 func (l *Locker) Check(ctx context.Context) ([]fencelock.Finding, error) {
 	return l.engine.Check(ctx, l.driver.checkup())
 }

@@ -4,6 +4,8 @@
 //
 // These settings and differences are not on the page:
 //
+//   - On Redis, Prefix("") puts fencelock's state keys among your own. Their names end in
+//     ":fencelock". Each lock's key then equals its name, so the fence refuses to store data there.
 //   - redislock: its Metadata becomes the option Holder, once for each Locker. Its unlimited
 //     retries end after one expiry if the ctx has no deadline, so they become Wait(expiry).
 //   - rueidislock: use redis.New. Old and new code share a key with Prefix("rueidislock:0:"), once
