@@ -119,7 +119,7 @@ func (s *redisStore) requireNoConnection(t *testing.T) {
 		"the connections of the jobs are closed")
 }
 
-// The error comes in a serial run, in a trial, and while A is paused in the first crash.
+// The error comes in the serial runs, and in trials.
 func TestAnErrorOfResetOrReadFailsTheTest(t *testing.T) {
 	t.Parallel()
 	s := newRedisStore(t)

@@ -90,7 +90,7 @@ func TestPostgres(t *testing.T) {
 			return pg.WithTxLock(ctx, pool, "counter", fn)
 		}))
 		require.Contains(t, failure, wrongData)
-		require.Regexp(t, `A is paused before a request on connection 2 at stores_test.go:.*
+		require.Regexp(t, `A is paused before a request on connection 2 at sql_test.go:.*
 A loses connection 1
 B sends`, failure)
 	})
