@@ -22,6 +22,7 @@ const (
 
 // leaseTable is the least that a lease in a table costs: one durable statement to acquire, and one
 // to release. It has no token, no renewal and no queue, and its waiters poll every millisecond.
+// On PostgreSQL it always uses pgx, also as the peer of pgsql.
 type leaseTable struct {
 	acquire, release string // their parameters are the name and the owner
 	exec             func(ctx context.Context, statement, name, owner string) (rows int64, err error)

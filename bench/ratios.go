@@ -273,37 +273,51 @@ func scaleGoals() (goals []goal) {
 
 // hasGoal reports whether a goal needs the figures of c in w.
 func hasGoal(w workload, c contender) bool {
+	return slices.ContainsFunc(goals, func(g goal) bool { return g.needs(w, c) })
+}
+
+// needs reports whether c in w can be a side of g.
+func (g goal) needs(w workload, c contender) bool {
+	i := slices.IndexFunc(contenders, func(c contender) bool { return c.who == g.ours })
+	us := row{Workload: g.workload, Who: g.ours, kind: contenders[i].kind}
 	theirs := row{Workload: w.name, Who: c.who, kind: c.kind, peer: c.peer}
-	return slices.ContainsFunc(goals, func(g goal) bool {
-		i := slices.IndexFunc(contenders, func(c contender) bool { return c.who == g.ours })
-		us := row{Workload: g.workload, Who: g.ours, kind: contenders[i].kind}
-		return g.workload == w.name && g.ours == c.who || g.isAgainst(us, theirs)
-	})
+	return g.workload == w.name && g.ours == c.who || g.isAgainst(us, theirs)
 }
 
 // compare says how the goals are met of which there are figures.
 func compare(rows []row) (ratios []ratio) {
 	for _, g := range goals {
-		i := slices.IndexFunc(rows, func(r row) bool { return r.Workload == g.workload && r.Who == g.ours })
-		if i < 0 {
-			continue
+		if us, them, found := g.sides(rows); found {
+			ratios = append(ratios, g.ratio(us, them))
 		}
-		us := rows[i]
-		rivals := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !g.isAgainst(us, r) })
-		if len(rivals) == 0 {
-			continue
-		}
-		them := slices.MaxFunc(rivals, func(a, b row) int { return cmp.Compare(a.Locks, b.Locks) })
-		r := ratio{Workload: g.workload, Ours: g.ours, Peer: them.Who, Figure: g.name, AtLeast: g.least, AtMost: g.most}
-		r.OurFigure, r.PeerFigure = g.of(us), g.of(them)
-		r.Ratio = r.OurFigure / r.PeerFigure
-		r.Lowest, r.Highest = g.ratioRange(us, them)
-		if them.Who == us.Who {
-			r.Peer = "its own " + them.Workload
-		}
-		ratios = append(ratios, r)
 	}
 	return ratios
+}
+
+// sides finds the two rows that g compares.
+func (g goal) sides(rows []row) (us, them row, found bool) {
+	i := slices.IndexFunc(rows, func(r row) bool { return r.Workload == g.workload && r.Who == g.ours })
+	if i < 0 {
+		return row{}, row{}, false
+	}
+	us = rows[i]
+	rivals := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !g.isAgainst(us, r) })
+	if len(rivals) == 0 {
+		return row{}, row{}, false
+	}
+	return us, slices.MaxFunc(rivals, func(a, b row) int { return cmp.Compare(a.Locks, b.Locks) }), true
+}
+
+// ratio divides our figure by theirs.
+func (g goal) ratio(us, them row) ratio {
+	r := ratio{Workload: g.workload, Ours: g.ours, Peer: them.Who, Figure: g.name, AtLeast: g.least, AtMost: g.most}
+	r.OurFigure, r.PeerFigure = g.of(us), g.of(them)
+	r.Ratio = r.OurFigure / r.PeerFigure
+	r.Lowest, r.Highest = g.ratioRange(us, them)
+	if them.Who == us.Who {
+		r.Peer = "its own " + them.Workload
+	}
+	return r
 }
 
 // isAgainst reports whether g compares our row with the other one.

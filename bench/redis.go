@@ -51,7 +51,7 @@ func init() {
 }
 
 // durableRedis is the server with the settings of docs/redis.md, which waits for the disk before
-// it answers a write.
+// it answers a write. So does Fence.Get there, because it records the token. A plain GET does not.
 const durableRedis = "redis with appendfsync always"
 
 func redisStarter(nodes int, start func(testing.TB, ...string) *testserver.Redis) func(*machine) server {

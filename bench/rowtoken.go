@@ -12,6 +12,8 @@ import (
 // The stores of this file are fenced by a token in the row. Like all jobs in SQL, they update one
 // row in a transaction. A row admits the tokens of all names, because its jobs run one after the
 // other and the token of a new name comes from the server's clock.
+//
+// Their write is blind. A job that reads first needs one more transaction to admit its token.
 
 type pgxRowStore struct{ pgxStore }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 )
@@ -54,6 +55,7 @@ func TestATxLockIsHeldAfterTheCtxOfItsWaitHasEnded(t *testing.T) {
 	}
 }
 
+// docs/performance.md has these counts.
 func TestRoundTripsAreCounted(t *testing.T) {
 	t.Parallel()
 	m := sqlMachine(t)
@@ -65,8 +67,17 @@ func TestRoundTripsAreCounted(t *testing.T) {
 		"fencelock/pg.WithTxLock":    3,
 		"fencelock/pgsql.WithTxLock": 6,
 		"fencelock/mysql.WithTxLock": 10,
+
+		"fencelock/pg.TxLock":                 5,
+		"fencelock/pgsql.TxLock" + withSchema: 5,
+		"fencelock/mysql.TxLock":              5,
+
+		"fencelock/pg.NewLease":                 5,
+		"fencelock/pgsql.NewLease" + withSchema: 7,
+		"fencelock/mysql.NewLease":              10,
 	} {
-		if got, err := m.roundTrips(m.there(who)[0]); err != nil || got != want {
+		i := slices.IndexFunc(contenders, func(c contender) bool { return c.who == who })
+		if got, err := m.roundTrips(contenders[i]); err != nil || got != want {
 			t.Errorf("%s: got %v and %v, want %v", who, got, err, want)
 		}
 	}
