@@ -57,7 +57,7 @@ func (g *group) tryAhead(ctx context.Context, names []string, failed []bool) {
 		locks[i], failed[i] = lock, err != nil
 	})
 	for i, lock := range locks {
-		if failed[i] {
+		if failed[i] || lock.Err() != nil { // nobody has watched it while slower tries ran
 			giveBack(ctx, locks[i:])
 			return
 		}

@@ -329,3 +329,25 @@ func TestReleasesShareTheExtraCallsOfTheirLocker(t *testing.T) {
 		all.Wait()
 	})
 }
+
+// One try is slow, and the lock of the other is lost in the meantime.
+func TestTheFunctionGetsNoLockThatWasLostDuringTheTries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := newOverlappingLocker(server, fencelock.TTL(300*time.Millisecond))
+		var delayed atomic.Bool
+		delayOneTry := func(s *option.Set) {
+			inAcquire := !s.Given(option.TTL) // a call does not count the TTL of New as given
+			if inAcquire && len(server.Held()) > 0 && !delayed.Swap(true) {
+				time.Sleep(time.Second / 2)
+			}
+		}
+		time.AfterFunc(5*roundTrip, func() { server.Expire(server.Held()[1]) })
+		names := []string{"a", "b", "c"}
+		require.NoError(t, fencelock.WithLocks(t.Context(), locker, names, func(context.Context, []fencelock.Token) error {
+			require.Equal(t, names, server.Held())
+			return nil
+		}, delayOneTry))
+		require.True(t, delayed.Load())
+	})
+}

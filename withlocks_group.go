@@ -26,8 +26,8 @@ type member struct {
 	released  error       // the result of its release
 }
 
-// acquire gets the locks of names, which are sorted. It waits for a name only while it holds no later
-// one, so that callers cannot deadlock.
+// acquire gets the locks of names, which are sorted. It waits for a name only while it holds no
+// later one, so that callers cannot deadlock.
 func (g *group) acquire(ctx context.Context, names []string) error {
 	failedTries := make([]bool, len(names))
 	for next := 0; next < len(names); next = len(g.members) { // each round adds at least one member

@@ -11,8 +11,8 @@ import (
 	"github.com/fencelock/fencelock/mysql"
 )
 
-// With innodb_snapshot_isolation, the server takes the snapshot before the wait, and then refuses the
-// row that the previous holder has committed.
+// With innodb_snapshot_isolation, the server takes the snapshot before the wait, and then refuses
+// the row that the previous holder has committed.
 func TestASerializableTransactionGoesOnAfterItHasWaitedForACommit(t *testing.T) {
 	t.Parallel()
 	serializable := mysql.Isolation(sql.LevelSerializable)

@@ -7,11 +7,13 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
 )
 
 func TestOverlappingCarts(t *testing.T) {
@@ -56,4 +58,17 @@ func TestACartOnAFrozenShardBlocksNoLaterName(t *testing.T) {
 	release(t, testlock.Try(t, other, last))
 	frozen.Resume()
 	require.NoError(t, <-result)
+}
+
+// Each WAIT keeps a connection, so tries side by side would leave none for renewals.
+func TestACartWithMinReplicasDoesNotFillThePool(t *testing.T) {
+	t.Parallel()
+	pair := testserver.RedisPair(t)
+	client := dial(t, pair.Primary.Addr(), patient, func(o *goredis.Options) { o.PoolSize = 50 })
+	l, names := open(t, client, redis.MinReplicas(1, 10*time.Second), fencelock.TTL(time.Hour)), make([]string, 50)
+	for i := range names {
+		names[i] = fmt.Sprint(i)
+	}
+	require.NoError(t, fencelock.WithLocks(long(t), l, names, func(context.Context, []fencelock.Token) error { return nil }))
+	require.Less(t, int(client.PoolStats().TotalConns), 10)
 }

@@ -1,14 +1,46 @@
 package redlock
 
 import (
+	"context"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/mem"
 )
 
 func TestOverlappingCarts(t *testing.T) {
 	t.Parallel()
 	nodes := start(t, 3)
 	testlock.OverlappingCarts(t, func() fencelock.Locker { return dialWithoutTimeouts(t, nodes.addrs()) })
+}
+
+// busySource is a token source that counts the calls that overlap.
+type busySource struct {
+	fencelock.TokenSource
+	busy     atomic.Bool
+	overlaps atomic.Int32
+}
+
+func (s *busySource) Next(ctx context.Context, name string) (fencelock.Token, error) {
+	if s.busy.Swap(true) {
+		s.overlaps.Add(1)
+	}
+	defer s.busy.Store(false)
+	time.Sleep(time.Millisecond) // the round trip to its server
+	return s.TokenSource.Next(ctx, name)
+}
+
+// Each call of a source in SQL takes a connection, and hundreds would exceed the server's limit.
+func TestACartAsksItsTokenSourceInTurn(t *testing.T) {
+	t.Parallel()
+	source, names := &busySource{TokenSource: mem.NewTokens()}, strings.Split("abcdefghijklmnopqrst", "")
+	l := dialWithoutTimeouts(t, start(t, 3).addrs(), Tokens(source))
+	require.NoError(t, fencelock.WithLocks(testlock.Long(t), l, names, func(context.Context, []fencelock.Token) error { return nil }))
+	require.Zero(t, source.overlaps.Load())
 }
