@@ -48,9 +48,9 @@ func sell(ctx context.Context, locker fencelock.Locker, fence *redis.Fence, orde
 			return errors.New("sold out")
 		}
 		const write = `
-			redis.call('SET', KEYS[1], ARGV[1])
+			redis.call('DECR', KEYS[1])
 			return redis.call('SET', KEYS[2], 1, 'EX', 7 * 86400) -- keeps the id for a week`
-		_, err = fence.Do(ctx, name, token, write, []string{stock, sold}, left-1)
+		_, err = fence.Do(ctx, name, token, write, []string{stock, sold})
 		return err
 	})
 }

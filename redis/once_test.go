@@ -26,25 +26,29 @@ func TestAJobThatStoresItsIDSellsOnceAlthoughItIsRetried(t *testing.T) {
 				if err := admin.FlushAll(ctx).Err(); err != nil {
 					return err
 				}
-				return admin.Set(ctx, "{article:7}:stock", 100, 0).Err()
+				// Only plenty of stock shows a repeated sale, and only the last item a missing fence.
+				return admin.MSet(ctx, "{article:7}:stock", 100, "{article:8}:stock", 1).Err()
 			}
-			read := func() (int, error) { return admin.Get(ctx, "{article:7}:stock").Int() }
+			read := func() ([]any, error) { return admin.MGet(ctx, "{article:7}:stock", "{article:8}:stock").Result() }
 
-			jobtest.Run(t, reset, read, func(ctx context.Context, p *jobtest.Process) error {
-				client := goredis.NewClient(&goredis.Options{Addr: server.Addr(), Dialer: p.DialContext})
-				defer client.Close()
-				fence, err := redis.NewFence(client)
-				if err != nil {
+			sellWithRetries := func(article int64) jobtest.Job {
+				return func(ctx context.Context, p *jobtest.Process) error {
+					client := goredis.NewClient(&goredis.Options{Addr: server.Addr(), Dialer: p.DialContext})
+					defer client.Close()
+					fence, err := redis.NewFence(client)
+					if err != nil {
+						return err
+					}
+					order := newID()
+					for range 3 {
+						if err = sell(ctx, p.Locker(), fence, order, article); err == nil {
+							break
+						}
+					}
 					return err
 				}
-				order := newID()
-				for range 3 {
-					if err = sell(ctx, p.Locker(), fence, order, 7); err == nil {
-						break
-					}
-				}
-				return err
-			})
+			}
+			jobtest.Run(t, reset, read, sellWithRetries(7), sellWithRetries(8))
 		})
 	}
 }
