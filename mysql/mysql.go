@@ -39,8 +39,8 @@
 // processes wait that long for one reply. These two refuse Galera clusters and replication groups with several primaries,
 // whose servers do not share GET_LOCK and row locks. Their locks are lost when the server becomes read-only.
 //
-// Every sql_mode and isolation level works. completion_type=CHAIN is refused, and autocommit=0
-// costs two more round trips for each statement.
+// Every sql_mode and isolation level works, but see [Isolation] for SERIALIZABLE on MariaDB.
+// completion_type=CHAIN is refused, and autocommit=0 costs two more round trips for each statement.
 //
 // Behind ProxySQL, which we have not tested, give WithTxLock, WithFence, Prune, and a Locker with
 // autocommit=0 a pool of their own. They set user variables, which tie the connection to one host

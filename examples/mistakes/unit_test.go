@@ -47,6 +47,8 @@ func newMem(t *testing.T, s *mem.Server, opts ...fencelock.Option) *mem.Locker {
 	return l
 }
 
+// The holder's ctx ends before its lock expires, so it gets ErrLost, and its write never reaches
+// the fence. This test would therefore pass without a fence, too.
 func TestAPausedHolderStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, server, r := t.Context(), mem.NewServer(), &report{fence: mem.NewFence()}
