@@ -34,14 +34,14 @@ func OverlappingCarts(t *testing.T, open func() fencelock.Locker) {
 	Release(t, lock)
 
 	const callers, carts, largestCart = 3, 6, 8
-	ctx, articles := Long(t), make([]article, 16)
+	articles := make([]article, 16)
 	var all sync.WaitGroup
 	for _, locker := range []fencelock.Locker{l, open(), inTurn{open()}} {
 		for range callers {
 			all.Go(func() {
 				for range carts {
 					cart := rand.Perm(len(articles))[:1+rand.IntN(largestCart)]
-					assert.NoError(t, checkOut(ctx, locker, articles, cart))
+					assert.NoError(t, checkOut(Long(t), locker, articles, cart))
 				}
 			})
 		}
