@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"regexp"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -202,4 +203,26 @@ func bodyOf(f any) string {
 	entry := reflect.ValueOf(f).Pointer()
 	file, line := runtime.FuncForPC(entry).FileLine(entry)
 	return fmt.Sprintf("%s:%d,", path.Base(file), line+1)
+}
+
+func TestTheStoryOfABusyJobIsCutShort(t *testing.T) {
+	t.Parallel()
+	s := newRedisStore(t)
+	failure := s.failure(t, s.open(ifRefused(func(c clients) {
+		for range 200 {
+			_ = fencelock.WithLock(t.Context(), c.locker, "b", func(context.Context, fencelock.Token) error { return nil })
+		}
+		panic("oops")
+	}))...)
+	require.Contains(t, failure, `A loses the lock "a"`)
+	require.Regexp(t, `… \d+ more events …`, failure)
+	require.Less(t, strings.Count(failure, `A gets the lock "b"`), 50)
+}
+
+func TestTheStoryShowsWhyAJobHasRunAgain(t *testing.T) {
+	t.Parallel()
+	s := newRedisStore(t)
+	failure := s.failure(t, s.open(retryAfterLoss)...)
+	require.Contains(t, failure, "B returns nil\nB runs again\n")
+	require.Contains(t, failure, "A is told that it has lost \"a\"\nA gets the lock")
 }
