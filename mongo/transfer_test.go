@@ -117,12 +117,15 @@ func TestTheExampleSurvivesEveryPause(t *testing.T) {
 		return err
 	}
 	read := func() (books, error) { return readBooks(t.Context(), db) }
-	jobtest.Run(t, reset, read, func(ctx context.Context, p *jobtest.Process) error {
-		client, err := mongo.Connect(options.Client().ApplyURI(address).SetDialer(p))
-		if err != nil {
-			return err
+	job := func(from, to string) jobtest.Job {
+		return func(ctx context.Context, p *jobtest.Process) error {
+			client, err := mongo.Connect(options.Client().ApplyURI(address).SetDialer(p))
+			if err != nil {
+				return err
+			}
+			defer client.Disconnect(ctx)
+			return pay(ctx, p.Locker(), client.Database("bank"), payment{rand.Text(), from, to, 30})
 		}
-		defer client.Disconnect(ctx)
-		return pay(ctx, p.Locker(), client.Database("bank"), payment{rand.Text(), "ann", "bob", 30})
-	})
+	}
+	jobtest.Run(t, reset, read, job("ann", "bob"), job("bob", "eve"))
 }
