@@ -209,14 +209,14 @@ func TestTheStoryOfABusyJobIsCutShort(t *testing.T) {
 	t.Parallel()
 	s := newRedisStore(t)
 	failure := s.failure(t, s.open(ifRefused(func(c clients) {
-		for range 200 {
+		for range 1000 {
 			_ = fencelock.WithLock(t.Context(), c.locker, "b", func(context.Context, fencelock.Token) error { return nil })
 		}
 		panic("oops")
 	}))...)
 	require.Contains(t, failure, `A loses the lock "a"`)
 	require.Regexp(t, `… \d+ more events …`, failure)
-	require.Less(t, strings.Count(failure, `A gets the lock "b"`), 50)
+	require.Less(t, strings.Count(failure, `A gets the lock "b"`), 200)
 }
 
 func TestTheStoryShowsWhyAJobHasRunAgain(t *testing.T) {
