@@ -65,12 +65,14 @@ func TestAJobOutlivesTheHostOfItsPrimaryAndSentinel(t *testing.T) {
 
 	silence(t, sentinels[0])
 	silence(t, pair.Primary.Addr())
-	expiry := func() any { return pair.Replica.Do("PEXPIRETIME", "fencelock/n") }
-	before := expiry()
+	before := pair.Replica.Do("PEXPIRETIME", "fencelock/n")
 	survivor := redisClient(t, sentinels[1]) // an election could end in a split vote
 	testlock.Eventually(t, func() bool { return survivor.Do(ctx, "SENTINEL", "FAILOVER", "main").Err() == nil }, "the failover begins")
 
-	require.Eventually(t, func() bool { return expiry() != before }, 2*patience, 50*time.Millisecond, "renewed or expired")
+	require.Eventually(t, func() bool {
+		expiry, err := pair.Replica.Try("PEXPIRETIME", "fencelock/n") // the promotion kills all clients of the replica
+		return err == nil && expiry != before
+	}, 2*patience, 50*time.Millisecond, "renewed or expired")
 	job.signal(syscall.SIGTERM)
 	assertAllSucceed(t, []*command{job})
 }
