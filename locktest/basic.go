@@ -120,6 +120,8 @@ func waitOptionLimitsWaiting(t *tester) {
 	short, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var running sync.WaitGroup
+	var mu sync.Mutex
+	results := make(map[string]error)
 	for what, acquire := range map[string]func() (fencelock.Lock, error){
 		"Acquire with Wait":    func() (fencelock.Lock, error) { return other.Acquire(ctx, name, fencelock.Wait(limit)) },
 		"Acquire with Wait(0)": func() (fencelock.Lock, error) { return t.newLocker().Acquire(ctx, name, fencelock.Wait(0)) },
@@ -133,16 +135,23 @@ func waitOptionLimitsWaiting(t *tester) {
 	} {
 		running.Go(func() {
 			_, err := acquire()
-			if !errors.Is(err, fencelock.ErrHeld) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-				t.Errorf("%s: %v, want ErrHeld and no error of the context", what, err)
-			}
+			mu.Lock()
+			defer mu.Unlock()
+			results[what] = err
 		})
 	}
 	_, err := other.Acquire(short, name)
+	running.Wait()
+	t.repeatIfUnanswered(err, limit)
 	if !errors.Is(err, fencelock.ErrHeld) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Acquire whose context ended while it was waiting: %v, want ErrHeld and DeadlineExceeded", err)
 	}
-	running.Wait()
+	for what, result := range results {
+		t.repeatIfUnanswered(result, limit)
+		if !errors.Is(result, fencelock.ErrHeld) || errors.Is(result, context.DeadlineExceeded) || errors.Is(result, context.Canceled) {
+			t.Errorf("%s: %v, want ErrHeld and no error of the context", what, result)
+		}
+	}
 	t.release(lock)
 	t.checkFree(l, name)
 }

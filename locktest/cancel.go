@@ -187,7 +187,11 @@ func queuedAcquireReturnsInTime(t *tester) {
 	l, link := t.newLockerWithLink()
 	other, names := t.newLocker(), t.newNamesUpTo(20)
 	locks := t.acquireAll(other, names)
-	time.AfterFunc(timeout/2, link.BlackHole)
+	silent := make(chan struct{})
+	time.AfterFunc(timeout/2, func() {
+		link.BlackHole()
+		close(silent)
+	})
 	t.forEach(names, len(names), func(name string) error {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
@@ -198,6 +202,7 @@ func queuedAcquireReturnsInTime(t *tester) {
 		}
 		return nil
 	})
+	<-silent // after a stall, the timers fire in any order
 	link.Heal()
 	for _, lock := range locks {
 		t.release(lock)

@@ -12,7 +12,9 @@ import (
 func (t *tester) countGoroutines() func() int {
 	const key = "locktest"
 	value := fmt.Sprint(lastName.Add(1))
-	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels(key, value)))
+	labelled := pprof.WithLabels(context.Background(), pprof.Labels(key, value))
+	t.labelGoroutine = func() { pprof.SetGoroutineLabels(labelled) }
+	t.labelGoroutine()
 	count := func() (total int) {
 		// The profile has a paragraph for each stack: "COUNT @ ADDRESS…", then "# labels: {…}".
 		var profile strings.Builder

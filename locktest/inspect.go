@@ -230,7 +230,7 @@ func breakAcceptsTokenOfPassedLock(t *tester) {
 	var lock fencelock.Lock
 	start := time.Now()
 	t.waitUntil("the lock is passed on", longWait, func() bool {
-		if t.since(start) > shortWait {
+		if t.waitedForServer(start) > shortWait {
 			t.Skip("NOT TESTED: the Locker does not pass locks on")
 		}
 		// A lock is passed on only in the first milliseconds after its grant. So two goroutines wait before the grant, and
@@ -250,11 +250,11 @@ func breakAcceptsTokenOfPassedLock(t *tester) {
 		}
 		t.checkStaysHeld(blocker, 20*time.Millisecond) // gives both time to start waiting
 		t.release(blocker)
-		t.release(nextHolder())
+		t.releaseShortLock(nextHolder())
 		lock = nextHolder()
 		passed := lock.Token() != t.status(other, name).Token // the server knows only the first token of a grant
 		if !passed {
-			t.release(lock)
+			t.releaseShortLock(lock)
 		}
 		return passed
 	})
@@ -286,7 +286,7 @@ func releaseReportsBreak(t *tester) {
 	if next.err != nil {
 		t.Fatal(next.err)
 	}
-	if waited := t.since(start); waited > shortWait {
+	if waited := t.waitedForServer(start); waited > shortWait {
 		t.Errorf("the waiter got the lock only %v after Break, want at most %v", waited, shortWait)
 	}
 	if next.lock.Token() <= lock.Token() {

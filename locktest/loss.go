@@ -200,9 +200,7 @@ func formerHolderCannotDisturbNextHolder(t *tester) {
 		if noticesLoss {
 			t.waitForLoss(lock, t.backend.TTL+shortWait)
 		}
-		if err := releaseAndWait(lock); !errors.Is(err, fencelock.ErrLost) {
-			t.Errorf("Release of a lost lock: %v, want ErrLost", err)
-		}
+		t.checkReleaseReportsLoss("Release of a lost lock", lock)
 	}
 	t.checkStaysHeld(nextLocks[0], 2*t.backend.TTL)
 	for _, next := range nextLocks {

@@ -100,7 +100,8 @@ func noRenewalAfterRelease(t *tester) {
 	}
 	ttl := 2 * t.backend.TTL // short enough for a renewal to be due while we watch
 	l, names := t.newLocker(t.ttl(ttl)), t.newNamesUpTo(20)
-	t.forEach(names, len(names), func(name string) error {
+	stopProbe := t.probeServer()
+	failure := forEach(names, len(names), func(name string) error {
 		for range t.rounds(500) {
 			lock, err := acquireAndCheck(l, name)
 			if err != nil {
@@ -112,6 +113,11 @@ func noRenewalAfterRelease(t *tester) {
 		}
 		return nil
 	})
+	if failure != nil {
+		t.repeatIfStalled()
+		t.Fatal(failure)
+	}
+	stopProbe()
 	// Requests that undo an attempt may still follow, so wait for a quiet moment.
 	count, lastChange := t.backend.Commands(t), time.Now()
 	t.waitUntil("the server receives no more requests", shortWait, func() bool {

@@ -38,14 +38,15 @@ func failedAcquireLeavesNothing(t *tester) {
 	}
 	// The TTL is longer than waitUntilServerIsEmpty waits. Otherwise something that was
 	// left behind could expire and not be noticed.
-	ttl := fencelock.TTL(2 * shortWait)
+	ttl := t.ttl(2 * shortWait)
 	holder, l, names := t.newLocker(ttl), t.newLocker(ttl), t.newNamesUpTo(20)
 	t.waitUntilServerIsEmpty("before the case begins")
 	locks := t.acquireAll(holder, names)
 	if len(t.backend.Residue(t)) == 0 {
 		t.Fatal("Backend.Residue returned nothing although locks are held; it must list them")
 	}
-	t.forEach(names, 20, func(name string) error {
+	stopProbe := t.probeServer()
+	failure := forEach(names, 20, func(name string) error {
 		for range 5 {
 			if _, err := l.TryAcquire(context.Background(), name); !errors.Is(err, fencelock.ErrHeld) {
 				return fmt.Errorf("TryAcquire of a lock that is held: %w, want ErrHeld", err)
@@ -65,8 +66,15 @@ func failedAcquireLeavesNothing(t *tester) {
 		return nil
 	})
 	for _, lock := range locks {
-		t.release(lock)
+		t.checkStaysHeld(lock, 0)
 	}
+	if failure != nil {
+		t.Fatal(failure)
+	}
+	for _, lock := range locks {
+		t.releaseShortLock(lock)
+	}
+	stopProbe()
 	if t.backend.Via == nil {
 		t.waitUntilServerIsEmpty("after attempts that were refused or cancelled")
 		return
@@ -101,6 +109,8 @@ func idleLockerKeepsNothing(t *tester) {
 	goroutines := t.countGoroutines()
 	l, other := t.newLocker(t.shortTTL()), t.newLocker(t.shortTTL())
 	holdAndWait := func() {
+		stopProbe := t.probeServer()
+		defer stopProbe()
 		names := t.newNamesUpTo(20)
 		locks := t.acquireAll(l, names)
 		var running sync.WaitGroup
@@ -116,7 +126,7 @@ func idleLockerKeepsNothing(t *tester) {
 		}
 		t.checkStaysHeld(locks[names[0]], t.backend.TTL/2)
 		for _, lock := range locks {
-			t.release(lock)
+			t.releaseShortLock(lock)
 		}
 		running.Wait()
 	}

@@ -36,7 +36,10 @@ type tester struct {
 	*testing.T
 	backend Backend
 	stalls  *stallDetector
+	server  *serverProbe
 	began   time.Time
+
+	labelGoroutine func() // nil until countGoroutines is called
 
 	mu          sync.Mutex
 	shortestTTL time.Duration // of all Lockers of this run
@@ -285,6 +288,18 @@ func (t *tester) releaseShortLock(lock fencelock.Lock) {
 	}
 }
 
+// checkReleaseReportsLoss checks that Release returns ErrLost. It is for a lock with a short TTL,
+// which also limits how long the release is tried.
+func (t *tester) checkReleaseReportsLoss(what string, lock fencelock.Lock) {
+	t.Helper()
+	if err := releaseAndWait(lock); !errors.Is(err, fencelock.ErrLost) {
+		if err != nil {
+			t.repeatIfStalled()
+		}
+		t.Errorf("%s: %v, want ErrLost", what, err)
+	}
+}
+
 // checkStaysHeld checks that lock is still held after d.
 func (t *tester) checkStaysHeld(lock fencelock.Lock, d time.Duration) {
 	t.Helper()
@@ -338,7 +353,7 @@ func (t *tester) waitUntil(what string, limit time.Duration, condition func() bo
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
 	for start := time.Now(); !condition(); <-ticker.C {
-		if t.since(start) > limit {
+		if t.waitedForServer(start) > limit {
 			t.Fatalf("waited for %v, but this did not become true: %s", limit, what)
 		}
 	}

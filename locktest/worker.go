@@ -78,11 +78,11 @@ func runTask(text string, open func(opts ...fencelock.Option) (Locker, error)) e
 		if err != nil {
 			return err
 		}
+		fmt.Println("ready", lock.Token())
 		go func() {
 			<-lock.Lost()
 			fmt.Println("lost", lock.Token())
 		}()
-		fmt.Println("ready", lock.Token())
 		_, _ = io.Copy(io.Discard, in)
 		return lock.Release(context.Background())
 	}
