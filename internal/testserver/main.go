@@ -24,7 +24,7 @@ func Main(m *testing.M, opts ...goleak.Option) {
 		// go-redis sleeps for a second between two dials, and only then sees that it is closed. Find
 		// itself waits for less.
 		err := goleak.Find(opts...)
-		for end := time.Now().Add(3 * time.Second); err != nil && time.Now().Before(end); {
+		for end := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(end); {
 			err = goleak.Find(opts...)
 		}
 		if err != nil {

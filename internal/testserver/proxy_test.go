@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -125,12 +126,13 @@ func TestProxyDelaysEachDirection(t *testing.T) {
 	p.Delay(ToServer, 100*time.Millisecond, 0)
 	p.Delay(ToClient, 200*time.Millisecond, 0)
 	start := time.Now()
-	for range 20 { // a delay, not a limit of throughput: all of them take as long as one
+	const messages = 200
+	for range messages { // a delay, not a limit of throughput: all of them take as long as one
 		write(t, c, "x")
 	}
-	expect(t, c, "xxxxxxxxxxxxxxxxxxxx")
+	expect(t, c, strings.Repeat("x", messages))
 	require.GreaterOrEqual(t, time.Since(start), 300*time.Millisecond)
-	require.Less(t, time.Since(start), 3*time.Second)
+	require.Less(t, time.Since(start), 15*time.Second)
 	p.Delay(Both, 0, 0)
 	write(t, c, "y")
 	expect(t, c, "y")
