@@ -25,6 +25,9 @@
 // ended the wait), or "error" (of the server or the client). The attribute fencelock.passed is true if another goroutine
 // of this process passed the lock on without a round trip. The reason of a loss is a [fencelock.Reason] with hyphens.
 //
+// A lock that [fencelock.WithLocks] gives back, to wait for an earlier name, counts as an
+// acquisition and a short hold.
+//
 // The counters of failures exist from the start, with the value 0. Otherwise the function increase of Prometheus would
 // not see the first failure.
 //
