@@ -314,7 +314,7 @@ func TestCallsEndWithTheirContext(t *testing.T) {
 		})
 	}
 	all.Wait()
-	require.Less(t, time.Since(start), time.Second)
+	require.Less(t, time.Since(start), clientTimeout/2)
 
 	r := n.Run(endedContext(), echo.Call([]string{"k"}, "x"))
 	require.ErrorIs(t, r.Err, context.Canceled)
@@ -338,8 +338,7 @@ func TestHungConnectionsDelayNoOtherCalls(t *testing.T) {
 		require.ErrorIs(t, n.Run(ctx, echo.Call([]string{"k"}, "x")).Err, context.Canceled)
 		traps = append(traps, trap)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // less than the client's read timeout
-	defer cancel()
+	ctx := long(t) // ends before the client's read timeout
 	var all sync.WaitGroup
 	for i := range 20 {
 		all.Go(func() {
@@ -389,7 +388,7 @@ func TestRunAndWaitCountsTheReplicas(t *testing.T) {
 	t.Parallel()
 	pair := testserver.RedisPair(t)
 	n := open(t, dial(t, pair.Primary.Addr()))
-	r := n.RunAndWait(long(t), incr.Call([]string{"k"}), 1, 2*time.Second)
+	r := n.RunAndWait(long(t), incr.Call([]string{"k"}), 1, clientTimeout/2)
 	require.NoError(t, r.Err)
 	require.EqualValues(t, 1, r.Value)
 	require.Equal(t, 1, r.Replicas)

@@ -2,6 +2,7 @@ package redisnode
 
 import (
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -10,9 +11,16 @@ import (
 
 func TestMain(m *testing.M) { testserver.Main(m) }
 
+// clientTimeout outlasts the ctx of long. With the 3 s of go-redis, a stall would make the client
+// send a request again.
+const clientTimeout = time.Minute
+
+// defaultTimeouts is for tests in which the client has to give up by itself.
+func defaultTimeouts(o *redis.Options) { o.ReadTimeout, o.DialTimeout = 0, 0 }
+
 func dial(t testing.TB, addr string, set ...func(*redis.Options)) *redis.Client {
 	t.Helper()
-	o := &redis.Options{Addr: addr}
+	o := &redis.Options{Addr: addr, ReadTimeout: clientTimeout, DialTimeout: clientTimeout}
 	for _, f := range set {
 		f(o)
 	}

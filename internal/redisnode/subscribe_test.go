@@ -78,7 +78,7 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
-	n := open(t, dial(t, p.Addr()))
+	n := open(t, dial(t, p.Addr(), defaultTimeouts))
 	n.pingEvery = time.Second
 	var b inbox
 	stop, err := n.Subscribe(long(t), channel, b.receive)
@@ -97,6 +97,7 @@ func TestSubscribeReturnsTheServersError(t *testing.T) {
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
 	n := open(t, dial(t, p.Addr()))
+	n.pingEvery = clientTimeout
 	ignore := func(string) {}
 
 	p.Cut()
@@ -117,7 +118,7 @@ func TestSubscribeReturnsTheServersError(t *testing.T) {
 	start := time.Now()
 	_, err = n.Subscribe(ctx, "good too", ignore)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.Less(t, time.Since(start), time.Second)
-	p.Heal()
+	require.Less(t, time.Since(start), clientTimeout/2)
+	p.Cut() // ends the handshake that hangs
 	require.NoError(t, n.Wait(long(t)))
 }

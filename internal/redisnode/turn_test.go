@@ -114,6 +114,30 @@ func TestABurstLoadsTheFirstSlotMapOnce(t *testing.T) {
 	})
 }
 
+// reloadingMap is a cluster client that counts how often it is told to reload its slot map.
+type reloadingMap struct {
+	slotMap
+	reloads atomic.Int64
+}
+
+func (m *reloadingMap) ReloadState(context.Context) { m.reloads.Add(1) }
+
+func TestTheSlotMapIsReloadedWhileAMasterHangsAndAfterItFails(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var cluster reloadingMap
+		n := open(t, &cluster)
+		reloads := func(takes time.Duration, served bool) int64 {
+			n.watchMaster(func() bool { time.Sleep(takes); return served })
+			time.Sleep(time.Minute)
+			return cluster.reloads.Swap(0)
+		}
+		assert.Zero(t, reloads(reloadEvery/2, true))
+		assert.EqualValues(t, 1, reloads(reloadEvery/2, false))
+		assert.EqualValues(t, 3, reloads(3*reloadEvery+reloadEvery/2, true))
+	})
+}
+
 // Beyond MaxActiveConns, go-redis does not wait for a connection, but fails.
 func TestALockerAndAFenceFitIntoOnePool(t *testing.T) {
 	t.Parallel()

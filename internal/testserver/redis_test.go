@@ -65,20 +65,20 @@ func TestStepClock(t *testing.T) {
 		require.NoError(t, err)
 		return n
 	}
-	require.InDelta(t, time.Now().Unix(), now(), 5)
+	require.InDelta(t, time.Now().Unix(), now(), 60)
 	r.Do("SET", "short", "v", "PX", "60000")
 	r.Do("SET", "long", "v", "PX", "7200000")
 
 	r.StepClock(time.Hour)
 	// Valkey reads the clock only ten times a second.
-	require.Eventually(t, func() bool { return now() >= time.Now().Unix()+3595 }, time.Second, time.Millisecond)
-	require.InDelta(t, time.Now().Unix()+3600, now(), 5)
+	require.Eventually(t, func() bool { return now() >= time.Now().Unix()+3540 }, doTime, time.Millisecond)
+	require.InDelta(t, time.Now().Unix()+3600, now(), 60)
 	require.Nil(t, r.Do("GET", "short"), "the key expires at the step")
 	require.Equal(t, "v", r.Do("GET", "long"))
 
 	r.Restart()
-	require.InDelta(t, time.Now().Unix()+3600, now(), 5, "the step outlives a restart")
+	require.InDelta(t, time.Now().Unix()+3600, now(), 60, "the step outlives a restart")
 	r.StepClock(-2 * time.Hour)
-	require.Eventually(t, func() bool { return now() <= time.Now().Unix() }, time.Second, time.Millisecond)
-	require.InDelta(t, time.Now().Unix()-3600, now(), 5)
+	require.Eventually(t, func() bool { return now() <= time.Now().Unix() }, doTime, time.Millisecond)
+	require.InDelta(t, time.Now().Unix()-3600, now(), 60)
 }

@@ -41,7 +41,11 @@ func TestDropAndCutLoseExactlyOneReply(t *testing.T) {
 				require.NoError(t, c.Set(ctx, k, "0", time.Minute).Err())
 				trap := start(p, key(k))
 				require.NoError(t, c.Set(ctx, k+"other", "1", time.Minute).Err(), "does not match")
-				err := c.Set(soon(t), k, "1", time.Minute).Err()
+				limited := ctx // a cut ends the command by itself
+				if name == "drop" {
+					limited = soon(t)
+				}
+				err := c.Set(limited, k, "1", time.Minute).Err()
 				require.Error(t, err)
 				require.Equal(t, name == "drop", strings.Contains(err.Error(), "timeout"), "%v", err)
 				require.Equal(t, "+OK\r\n", trap.Wait())

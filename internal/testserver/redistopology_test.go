@@ -13,8 +13,7 @@ import (
 func TestPairCutAndPromote(t *testing.T) {
 	t.Parallel()
 	ctx, p := context.Background(), RedisPair(t)
-	c := redis.NewClient(&redis.Options{Addr: p.Primary.Addr(), PoolSize: 1})
-	defer c.Close()
+	c := client(t, p.Primary.Addr(), 3)
 	require.NoError(t, c.Set(ctx, "k", "1", 0).Err())
 	require.Equal(t, int64(1), c.Wait(ctx, 1, 30*time.Second).Val())
 	require.Equal(t, "1", p.Replica.Do("GET", "k"))
