@@ -226,3 +226,14 @@ func TestTheStoryShowsWhyAJobHasRunAgain(t *testing.T) {
 	require.Contains(t, failure, "B returns nil\nB runs again\n")
 	require.Contains(t, failure, "A is told that it has lost \"a\"\nA gets the lock")
 }
+
+func TestRunLogsItsProgressAFewTimes(t *testing.T) {
+	t.Parallel()
+	s := newRedisStore(t)
+	said := s.watch(t, s.open(rightCounter)...)
+	require.Empty(t, said.failure)
+	require.Len(t, said.logs, 5)
+	for _, line := range said.logs[:4] {
+		require.Regexp(t, `^jobtest: \d+ of at least \d+ trials have run$`, line)
+	}
+}

@@ -31,6 +31,11 @@ func long(t *testing.T) {
 type spy struct {
 	testing.TB
 	failure string
+	logs    []string
+}
+
+func (s *spy) Logf(format string, args ...any) {
+	s.logs = append(s.logs, fmt.Sprintf(format, args...))
 }
 
 func (s *spy) Fatalf(format string, args ...any) {
@@ -44,17 +49,23 @@ type store struct {
 	read  func() (string, error)
 }
 
-// failure returns the message with which Run fails.
-func (s store) failure(t *testing.T, jobs ...jobtest.Job) string {
-	t.Helper()
+// watch returns what Run has said.
+func (s store) watch(t *testing.T, jobs ...jobtest.Job) *spy {
 	spy, done := &spy{TB: t}, make(chan struct{})
 	go func() {
 		defer close(done)
 		jobtest.Run(spy, s.reset, s.read, jobs...)
 	}()
 	<-done
-	require.NotEmpty(t, spy.failure, "Run has passed")
-	return spy.failure
+	return spy
+}
+
+// failure returns the message with which Run fails.
+func (s store) failure(t *testing.T, jobs ...jobtest.Job) string {
+	t.Helper()
+	failure := s.watch(t, jobs...).failure
+	require.NotEmpty(t, failure, "Run has passed")
+	return failure
 }
 
 // redisStore is a server with the numbers a and b, which start at 100.

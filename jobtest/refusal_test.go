@@ -1,0 +1,63 @@
+package jobtest_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+)
+
+// ifLockingFails is the right counter, which calls otherwise if it does not get its lock. It waits
+// for a holder, so only a refusal leads there.
+func ifLockingFails(otherwise redisJob) redisJob {
+	return func(ctx context.Context, c clients) error {
+		locked := false
+		get := func(ctx context.Context, c clients, key string, token fencelock.Token) (int, error) {
+			locked = true
+			return fencedGet(ctx, c, key, token)
+		}
+		err := counter("a", get, fencedSet)(ctx, c)
+		if locked || ctx.Err() != nil {
+			return err
+		}
+		return otherwise(ctx, c)
+	}
+}
+
+func TestAnotherPathAfterARefusalCountsAsRight(t *testing.T) {
+	t.Parallel()
+	for name, path := range map[string]redisJob{
+		"a queue": func(ctx context.Context, c clients) error { return c.redis.Incr(ctx, "b").Err() },
+		"a crash": func(context.Context, clients) error { panic("no lock") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newRedisStore(t)
+			said := s.watch(t, s.open(ifLockingFails(path))...)
+			require.Empty(t, said.failure)
+			require.Contains(t, strings.Join(said.logs, "\n"), "job 1 takes another path")
+		})
+	}
+}
+
+func TestAnErrorOfReadIsNotTakenForAnotherPath(t *testing.T) {
+	t.Parallel()
+	s, refused := newRedisStore(t), atomic.Bool{}
+	read := func() (string, error) {
+		if refused.Swap(false) {
+			return "", assert.AnError
+		}
+		return s.read()
+	}
+	job := ifLockingFails(func(context.Context, clients) error {
+		refused.Store(true)
+		return errors.New("no lock")
+	})
+	require.Contains(t, store{s.reset, read}.failure(t, s.open(job)...), "read has failed")
+}
