@@ -4,10 +4,12 @@ MODULES := . $(patsubst ./%/go.mod,%,$(shell find . -mindepth 2 -name go.mod -no
 # This module only builds the etcd server for the tests.
 SERVERS := internal/testserver/etcd
 
-# These modules take minutes to compile. Only make test-long tests them. golangci-lint checks
-# them, with its own vet and staticcheck.
+# These modules need client-go, and take minutes to compile. Only make test-long tests them.
 HEAVY := bench/clientgo clientgolock clientgolock/operatortest
 LIGHT := $(filter-out $(HEAVY),$(MODULES))
+
+# make lint checks a heavy module only if its code differs from that of the last release.
+LINTED = $(LIGHT) $(shell scripts/changed $(HEAVY))
 
 # staticcheck must support our version of Go, so update both together.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -48,9 +50,16 @@ test-nested: short-servers
 
 test-all: test test-nested
 
-# long-mongo has the race detector for MongoDB.
+# The race detector runs the conformance suites of these backends, and all short tests of the
+# packages that are in neither list. The parts of make test-long have it for everything.
+BACKENDS := redis redlock pg mysql etcd zk kube
+ON_SERVERS := mongo bench cmd internal/compat internal/redisnode internal/testserver internal/zksession \
+	$(addprefix examples/,buckets counter coupon leader migrating mistakes mongodb nightly orders prices queue sql stock transfer)
+CONFORMANCE := Conformance|^Test(Pgx|Fence|FencesAndTokens|WithFenceIsAFence|Tokens|OptimisticTokens|TokenSources)$$
+
 test-race: short-servers
-	$(call test,2,-except '$(long-mongo.folders)' $(LIGHT),-short -race)
+	$(call test,2,-except '$(BACKENDS) $(ON_SERVERS)' $(LIGHT),-short -race)
+	$(call test,2,-only '$(BACKENDS)' .,-short -race -run '$(CONFORMANCE)')
 
 # The tests that depend most on the version of go-redis, with two more versions.
 test-go-redis: short-servers
@@ -58,7 +67,7 @@ test-go-redis: short-servers
 
 # Everything else, in parts that take at most 20 minutes on two cores. All of them run even if one
 # fails. The nightly workflow has a job for each. Needs micromamba.
-LONG := long-sql long-redis long-consensus long-cas long-kube long-mongo long-rest long-torture \
+LONG := long-lint long-sql long-redis long-consensus long-cas long-kube long-mongo long-rest long-torture \
 	torture-mustfail fuzz other-redis other-pg other-mysql \
 	clients-redis-1 clients-redis-2 clients-rest test-newest test-release
 .PHONY: $(LONG) print-long
@@ -160,7 +169,13 @@ coupon:
 	go -C examples run ./coupon $(ARGS)
 
 .PHONY: lint fmt tidy vet staticcheck golangci-lint api cross
-lint: fmt tidy vet staticcheck golangci-lint api cross
+lint: fmt tidy golangci-lint api
+
+# golangci-lint has its own vet and staticcheck, so those two only add findings in old lines. The
+# last release has itself been compared with the earlier ones.
+long-lint: LINTED = $(MODULES)
+long-lint: COMPARED = $(shell scripts/releases)
+long-lint: golangci-lint api vet staticcheck cross
 
 fmt:
 	@unformatted=$$(git ls-files -co --exclude-standard '*.go' | xargs gofmt -l) && [ -z "$$unformatted" ] || { echo "run gofmt -w on:"; echo "$$unformatted"; exit 1; }
@@ -177,11 +192,12 @@ staticcheck:
 
 golangci-lint:
 	@scripts/conda golangci-lint
-	$(call each,(cd $$m && $(BIN)/golangci-lint run --show-stats=false --new-from-rev=$(LINT_SINCE) ./...))
+	$(call each,(cd $$m && $(BIN)/golangci-lint run --show-stats=false --new-from-rev=$(LINT_SINCE) ./...),$(LINTED))
 
 # Fails if an exported name has changed in a way that breaks programs written for a release.
+COMPARED = $(lastword $(shell scripts/releases))
 api:
-	@scripts/check-api
+	@scripts/check-api '$(filter $(LINTED),$(shell scripts/published))' '$(COMPARED)'
 
 # The library must build for macOS and Windows, and the command for macOS.
 cross:
