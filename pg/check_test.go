@@ -91,19 +91,50 @@ func TestCheckAsksAboutTenants(t *testing.T) {
 	require.Empty(t, db.Strings("SELECT name FROM public.fencelock_locks"), "the trial runs in the caller's schema")
 }
 
+// loans is a tracer that notices if a pool lends two connections at a time.
+type loans struct {
+	open       atomic.Int64
+	overlapped atomic.Bool
+}
+
+func (*loans) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	return ctx
+}
+
+func (*loans) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func (l *loans) TraceAcquireStart(ctx context.Context, _ *pgxpool.Pool, _ pgxpool.TraceAcquireStartData) context.Context {
+	if l.open.Add(1) > 1 {
+		l.overlapped.Store(true)
+	}
+	return ctx
+}
+
+func (l *loans) TraceAcquireEnd(_ context.Context, _ *pgxpool.Pool, data pgxpool.TraceAcquireEndData) {
+	if data.Err != nil {
+		l.open.Add(-1)
+	}
+}
+
+func (l *loans) TraceRelease(*pgxpool.Pool, pgxpool.TraceReleaseData) { l.open.Add(-1) }
+
 func TestCheckLeavesRoomInASmallPool(t *testing.T) {
 	t.Parallel()
 	for style := range styles {
 		t.Run(style, func(t *testing.T) {
 			t.Parallel()
 			var opened atomic.Int64
+			var lent loans
 			pool := connect(t, database(t).URL(), func(c *pgxpool.Config) {
-				c.MaxConns = 2
+				c.MaxConns, c.ConnConfig.Tracer = 2, &lent
 				c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { opened.Add(1); return nil }
 			})
 			testlock.Check(t, locker(t, style, pool, fencelock.TTL(time.Hour))).Require(t, "trial", fencelock.LevelOK)
-			require.EqualValues(t, 1, pool.Stat().NewConnsCount(), "the other connection was never needed")
-			require.LessOrEqual(t, opened.Load(), int64(7), "that one, one to look for a pooler, and those of the trial")
+			// The pool may have replaced its connection. A waiter that gets the lock cancels its query for
+			// the holder, and pgx closes the connection of a cancelled query.
+			require.False(t, lent.overlapped.Load(), "the other connection was never needed")
+			outside := opened.Load() - pool.Stat().NewConnsCount()
+			require.LessOrEqual(t, outside, int64(6), "one to look for a pooler, and those of the trial")
 		})
 	}
 }
