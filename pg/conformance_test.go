@@ -56,8 +56,10 @@ func suite(server *testserver.Postgres, style, addr, url string, set ...func(*pg
 		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker { return open(t, url, opts) },
 		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
 			p := testserver.NewProxy(t, addr)
-			// On a slow link, locks that wait for a connection would expire.
-			l := open(t, via(p), opts, func(c *pgxpool.Config) { c.MaxConns = 20 })
+			l := open(t, via(p), opts, func(c *pgxpool.Config) {
+				c.MaxConns = 20                                // on a slow link, locks that wait for a connection would expire
+				c.ConnConfig.ConnectTimeout = 10 * time.Second // a swallowed login keeps its place in the pool
+			})
 			t.Cleanup(p.Cut) // the pool need not wait for a network that has gone
 			return l, testserver.Link{Proxy: p}
 		},

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"math"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -202,7 +203,7 @@ func TestAWaitForTheRowShortensTheHold(t *testing.T) {
 		err error
 	}
 	done := make(chan result, 1)
-	const ttl = 10 * time.Second
+	const ttl = time.Hour
 	go func() {
 		g, err := d.Try(soon(t), request("k", ttl))
 		done <- result{g, err}
@@ -222,7 +223,7 @@ func TestAWaitForTheRowLongerThanTheTTL(t *testing.T) {
 	l, err := NewLease(d.db.pool, fencelock.TTL(time.Second))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close(soon(t)) })
-	first, err := l.Acquire(soon(t), "k")
+	first, err := l.Acquire(soon(t), "k", fencelock.TTL(time.Hour))
 	require.NoError(t, err)
 	require.NoError(t, first.Release(soon(t)))
 	free := lockedRow(t, d, server)
@@ -319,7 +320,7 @@ func TestRenewalWaitsForALockedRow(t *testing.T) {
 
 func TestALockedRowDelaysNoOtherRenewal(t *testing.T) {
 	t.Parallel()
-	d, _ := driven(t)
+	d, server := driven(t)
 	const batch = 500 // leases in one statement
 	rs, gs := make([]lease.Request, 2*batch+7), make([]lease.Grant, 2*batch+7)
 	for i := range rs {
@@ -337,9 +338,13 @@ func TestALockedRowDelaysNoOtherRenewal(t *testing.T) {
 	_, err = tx.Exec(soon(t), "SELECT FROM fencelock_locks WHERE key = $1 FOR UPDATE", pgstore.Key(rs[0].Key))
 	require.NoError(t, err)
 	errs := make([]error, len(rs))
-	ctx, cancel := context.WithTimeout(soon(t), 3*time.Second)
+	ctx, cancel := context.WithCancel(soon(t))
 	defer cancel()
-	d.Renew(ctx, rs, gs, errs)
+	var renewal sync.WaitGroup
+	renewal.Go(func() { d.Renew(ctx, rs, gs, errs) })
+	blocked(t, server, 1) // by now, it must be done with all other rows
+	cancel()
+	renewal.Wait()
 	require.ErrorContains(t, errs[0], "locked the row")
 	require.NotErrorIs(t, errs[0], fencelock.ErrLost, "unknown, to be tried again")
 	for i, err := range errs[1:] {

@@ -119,6 +119,9 @@ func TestReadOnlyConnectionsAreNotUsedAgain(t *testing.T) {
 // Each reply takes a tenth of the TTL. The pool checks a connection that was idle before it lends it,
 // which costs a round trip, too.
 func TestLocksWorkWhenRepliesAreSlow(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	const ttl = 10 * time.Second
 	db := database(t)

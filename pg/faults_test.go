@@ -29,8 +29,10 @@ type trial struct {
 	others map[string]*pg.Locker
 }
 
-// own returns a Locker on the faulty pool.
-func (r trial) own(style string) *pg.Locker { return locker(r, style, r.faulty) }
+// own returns a Locker on the faulty pool. What it leaves behind does not expire during the test.
+func (r trial) own(style string) *pg.Locker {
+	return locker(r, style, r.faulty, fencelock.TTL(time.Hour))
+}
 
 // holds checks the result of an acquisition of a free name, and releases the lock.
 func (r trial) holds(style string, lock fencelock.Lock, err error) error {
@@ -189,7 +191,7 @@ func trials(t *testing.T, db *testserver.Postgres, op func(trial) error) func(*t
 		require.NotErrorIs(t, err, context.DeadlineExceeded, "a loop without a bound")
 		for style, other := range others {
 			if strings.Contains(t.Name(), style+"/") {
-				lock, failure := other.Acquire(long(t), name, fencelock.Wait(10*time.Second))
+				lock, failure := other.Acquire(long(t), name)
 				require.NoError(t, failure, "the lock was left behind")
 				release(t, lock)
 			}

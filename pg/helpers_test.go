@@ -18,6 +18,9 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
+// hang is a time limit that a stall of the machine does not reach.
+const hang = 30 * time.Second
+
 // database returns a database of the test's own with the tables, on the server
 // that all tests share.
 func database(t testing.TB) *testserver.Postgres {
@@ -38,7 +41,7 @@ func connect(t testing.TB, url string, set ...func(*pgxpool.Config)) *pgxpool.Po
 	config, err := pgxpool.ParseConfig(url)
 	require.NoError(t, err)
 	config.MaxConns = 16
-	config.ConnConfig.ConnectTimeout = 5 * time.Second
+	config.ConnConfig.ConnectTimeout = hang
 	for _, f := range set {
 		f(config)
 	}

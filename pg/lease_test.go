@@ -54,10 +54,13 @@ func TestHeldWhilePoolIsBusy(t *testing.T) {
 	pool := connect(t, server.URL(), func(c *pgxpool.Config) {
 		c.MaxConns, c.MaxConnLifetime = 2, time.Second
 	})
-	l := open(t, pool, fencelock.TTL(1500*time.Millisecond))
+	observe, results := renewals()
+	l := open(t, pool, fencelock.TTL(time.Hour), observe)
 	lock := acquire(t, l, "n")
 	ctx, cancel := context.WithCancel(long(t))
 	var all sync.WaitGroup
+	defer all.Wait()
+	defer cancel()
 	waiters := open(t, pool)
 	for range 50 {
 		all.Go(func() {
@@ -71,10 +74,11 @@ func TestHeldWhilePoolIsBusy(t *testing.T) {
 			_, _ = pool.Exec(ctx, "SELECT pg_sleep(0.05)")
 		}
 	})
-	select {
-	case <-lock.Lost():
-		t.Fatal(lock.Err())
-	case <-time.After(4 * time.Second):
+	eventually(t, func() bool { return queueOf(server, "n") == "1" }, "they wait")
+	for range 2 {
+		before := pool.Stat().NewConnsCount()
+		eventually(t, func() bool { return pool.Stat().NewConnsCount() > before }, "the pool replaces a connection")
+		renew(t, lock, results)
 	}
 	cancel()
 	all.Wait()
@@ -180,17 +184,16 @@ func TestReleaseNotifiesTheFirstInTheQueue(t *testing.T) {
 func TestReleaseNotifiesAWaiterWhosePoolHasACallback(t *testing.T) {
 	t.Parallel()
 	server := database(t)
-	lock := acquire(t, open(t, connect(t, server.URL())), "n")
+	lock := acquire(t, open(t, connect(t, server.URL()), fencelock.TTL(time.Hour)), "n")
 	callback := func(c *pgxpool.Config) {
 		c.ConnConfig.OnNotification = func(*pgconn.PgConn, *pgconn.Notification) {}
 	}
-	waiter := open(t, connect(t, server.URL(), callback), fencelock.Backoff(time.Minute, time.Minute))
+	onlyNotified := fencelock.Backoff(time.Hour, time.Hour)
+	waiter := open(t, connect(t, server.URL(), callback), fencelock.TTL(time.Hour), onlyNotified)
 	got := testlock.Want(t, func() int { return len(server.Strings(listeners)) }, waiter, "n")
 	<-time.After(100 * time.Millisecond) // now it is certainly not just beginning to listen
-	start := time.Now()
 	release(t, lock)
 	release(t, testlock.Receive(t, got))
-	require.Less(t, time.Since(start), 5*time.Second, "without a notification, it would take half a minute")
 }
 
 // One statement and one commit for an acquire, and for a release.
@@ -198,7 +201,7 @@ func TestCostOfACycle(t *testing.T) {
 	t.Parallel()
 	server := database(t)
 	var n atomic.Int64
-	l := open(t, connect(t, server.URL(), traced(&n)))
+	l := open(t, connect(t, server.URL(), traced(&n)), fencelock.TTL(time.Hour))
 	cycle(t, l, "n") // the first use looks for a pooler
 	before := n.Load()
 	const cycles = 50

@@ -1,7 +1,6 @@
 package pg_test
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -97,16 +96,13 @@ func TestOtherNamesOfTheTables(t *testing.T) {
 	for _, style := range sessionStyles {
 		cycle(t, locker(t, style, pool, opts...), style)
 	}
-	l := open(t, pool, append(opts, fencelock.TTL(2*time.Second))...)
+	observe, results := renewals()
+	l := open(t, pool, append(opts, fencelock.TTL(time.Hour), observe)...)
 	lock := acquire(t, l, "n")
 	other := open(t, pool, opts...)
 	_, err = other.TryAcquire(long(t), "n")
 	require.ErrorIs(t, err, fencelock.ErrHeld)
-	select {
-	case <-lock.Lost():
-		t.Fatal(lock.Err())
-	case <-time.After(3 * time.Second):
-	}
+	renew(t, lock, results)
 	release(t, lock)
 	got, err := l.TryAny(long(t), "n")
 	require.NoError(t, err)
@@ -221,8 +217,6 @@ func TestPruneReturnsATimeout(t *testing.T) {
 	server := database(t)
 	_, err := begin(t, connect(t, server.URL())).Exec(long(t), "LOCK TABLE fencelock_locks")
 	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(long(t), 10*time.Second)
-	defer cancel()
-	_, err = pg.Prune(ctx, connect(t, server.URL(), param("statement_timeout", "100ms")))
+	_, err = pg.Prune(long(t), connect(t, server.URL(), param("statement_timeout", "100ms")))
 	require.ErrorContains(t, err, "statement timeout")
 }

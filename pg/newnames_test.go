@@ -106,6 +106,7 @@ func TestANewNameBlocksNoOther(t *testing.T) {
 func TestRoundTripsOfAnUncontendedLock(t *testing.T) {
 	t.Parallel()
 	db := database(t)
+	db.Exec("INSERT INTO fencelock_epoch VALUES (true, 0, $1)", time.Now().Add(time.Hour).UnixMicro()) // no raise is due
 	for style, want := range map[string]int{"lease": 1, "advisory": 1, "row": 2} {
 		var w wire
 		l := locker(t, style, connect(t, db.URL(), w.tap), fencelock.TTL(time.Hour))

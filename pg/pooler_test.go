@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
@@ -60,14 +61,14 @@ func TestSessionStylesWorkWithSessionPooling(t *testing.T) {
 	db := database(t)
 	bouncer := testserver.PgBouncer(t, db, "pool_mode=session", "default_pool_size=50")
 	eachStyle(t, func(t *testing.T, style string) {
-		l, other := locker(t, style, connect(t, bouncer.URL())), locker(t, style, connect(t, db.URL()))
+		l, other := locker(t, style, connect(t, bouncer.URL()), fencelock.TTL(time.Hour)), locker(t, style, connect(t, db.URL()))
 		lock := acquire(t, l, "a")
 		_, err := other.TryAcquire(long(t), "a")
 		require.ErrorIs(t, err, fencelock.ErrHeld)
 		release(t, lock)
 		lock = acquire(t, l, "b")
 		terminate(t, db, style, "fencelock/b")
-		lost(t, lock, 10*time.Second)
+		lost(t, lock, hang)
 		cycle(t, other, "b")
 	})
 }
@@ -178,9 +179,10 @@ func TestAHolderNoticesAnotherServerProcess(t *testing.T) {
 	t.Parallel()
 	db := database(t)
 	bouncer := testserver.PgBouncer(t, db)
-	lock := acquire(t, locker(t, "advisory", rigged(t, db, bouncer), fencelock.TTL(6*time.Second)), "a")
+	lock := acquire(t, locker(t, "advisory", rigged(t, db, bouncer), fencelock.TTL(time.Hour)), "a")
 	other := begin(t, connect(t, bouncer.URL())) // takes the process that has the lock
-	why := testlock.Lost(t, lock, 20*time.Second)
+	lease.RenewNow(lock)
+	why := testlock.Lost(t, lock, hang)
 	require.ErrorContains(t, why, "use NewLease or TxLock")
 	require.NoError(t, other.Rollback(long(t)))
 }
@@ -198,9 +200,7 @@ func TestRoundRobinOpensFewConnections(t *testing.T) {
 	l := locker(t, "advisory", connect(t, bouncer.URL(), func(c *pgxpool.Config) {
 		wrapConns(c, func(conn net.Conn) net.Conn { opened.Add(1); return conn })
 	}))
-	ctx, cancel := context.WithTimeout(long(t), 10*time.Second)
-	defer cancel()
-	_, err := l.TryAcquire(ctx, "a")
+	_, err := l.TryAcquire(long(t), "a")
 	require.ErrorContains(t, err, "use NewLease or TxLock")
 	require.LessOrEqual(t, opened.Load(), int32(6))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/pg"
 )
@@ -66,12 +67,26 @@ func renewed(t *testing.T, lock fencelock.Lock, results <-chan error) {
 	}
 }
 
+// renew makes the renewal of lock due, and requires that it succeeds.
+func renew(t *testing.T, lock fencelock.Lock, results <-chan error) {
+	t.Helper()
+	lease.RenewNow(lock)
+	select {
+	case err := <-results:
+		require.NoError(t, err)
+	case <-lock.Lost():
+		t.Fatal(lock.Err())
+	case <-time.After(hang):
+		t.Fatal("the renewal has not ended")
+	}
+}
+
 // Renewals and releases do not have the caller's ctx, but must find the caller's schema.
 func TestALeaseStaysInTheSchemaOfItsCaller(t *testing.T) {
 	t.Parallel()
 	db := tenants(t)
 	observe, results := renewals()
-	l, other := open(t, connect(t, db.URL(), perTenant), fencelock.TTL(6*time.Second), observe), open(t, connect(t, db.URL(), perTenant))
+	l, other := open(t, connect(t, db.URL(), perTenant), fencelock.TTL(time.Hour), observe), open(t, connect(t, db.URL(), perTenant))
 	locks := map[string]fencelock.Lock{}
 	for _, schema := range []string{"a", "b"} {
 		lock, err := l.TryAcquire(asTenant(t, schema), "n")
@@ -79,7 +94,7 @@ func TestALeaseStaysInTheSchemaOfItsCaller(t *testing.T) {
 		locks[schema] = lock
 	}
 	for _, lock := range locks {
-		renewed(t, lock, results)
+		renew(t, lock, results)
 	}
 	for schema, lock := range locks {
 		_, err := other.TryAcquire(asTenant(t, schema), "n")

@@ -108,7 +108,7 @@ func TestNewSessionObeysItsContext(t *testing.T) {
 	start := time.Now()
 	_, err = (&database{pool: pool, t: d.t}).connect(ctx, "test", time.Minute)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.Less(t, time.Since(start), 5*time.Second)
+	require.Less(t, time.Since(start), 10*time.Second, "pgx alone would wait 15 s for the server to hang up")
 }
 
 func TestCloseMakesAWaitReturn(t *testing.T) {
@@ -191,7 +191,7 @@ func TestWatchedSessionServesAtOnce(t *testing.T) {
 	server.Exec("SELECT pg_terminate_backend($1)", s.pid)
 	select {
 	case <-s.Life().Done():
-	case <-time.After(10 * time.Second):
+	case <-soon(t).Done():
 		t.Fatal("not noticed")
 	}
 }

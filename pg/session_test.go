@@ -38,12 +38,12 @@ func lost(t testing.TB, lock fencelock.Lock, within time.Duration) {
 	require.ErrorIs(t, lock.Release(long(t)), fencelock.ErrLost)
 }
 
-// Within a second; the TTL of a minute does not tell.
+// Within a second; the TTL of an hour does not tell.
 func TestHolderIsToldOfATerminatedSession(t *testing.T) {
 	t.Parallel()
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
-		l, other := locker(t, style, connect(t, db.URL()), fencelock.TTL(time.Minute)), locker(t, style, connect(t, db.URL()))
+		l, other := locker(t, style, connect(t, db.URL()), fencelock.TTL(time.Hour)), locker(t, style, connect(t, db.URL()))
 		lock := acquire(t, l, "a")
 		next := make(chan fencelock.Lock, 1)
 		go func() {
@@ -52,7 +52,7 @@ func TestHolderIsToldOfATerminatedSession(t *testing.T) {
 		}()
 		waiting(t, l, "a", 1)
 		terminate(t, db, style, "fencelock/a")
-		lost(t, lock, 10*time.Second)
+		lost(t, lock, hang)
 		after := <-next
 		require.NotNil(t, after)
 		require.Greater(t, after.Token(), lock.Token())
@@ -68,12 +68,12 @@ func TestHolderIsToldOfAClosedConnection(t *testing.T) {
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		p := testserver.NewProxy(t, db.Addr())
-		l := locker(t, style, connect(t, db.Via(p.Addr())), fencelock.TTL(time.Minute))
+		l := locker(t, style, connect(t, db.Via(p.Addr())), fencelock.TTL(time.Hour))
 		lock := acquire(t, l, "a")
 		p.Cut()
 		select {
 		case <-lock.Lost():
-		case <-time.After(10 * time.Second):
+		case <-time.After(hang):
 			t.Fatal("not told")
 		}
 		p.Heal()
@@ -87,7 +87,7 @@ func TestHoldersAreToldOfACrashedServer(t *testing.T) {
 	migrate(t, server)
 	tokens, locks, lockers := map[string]fencelock.Token{}, map[string]fencelock.Lock{}, map[string]*pg.Locker{}
 	for _, style := range sessionStyles {
-		lockers[style] = locker(t, style, connect(t, server.URL()), fencelock.TTL(time.Minute), fencelock.Prefix(style))
+		lockers[style] = locker(t, style, connect(t, server.URL()), fencelock.TTL(time.Hour), fencelock.Prefix(style))
 		locks[style] = acquire(t, lockers[style], "a")
 		tokens[style] = locks[style].Token()
 	}
@@ -95,7 +95,7 @@ func TestHoldersAreToldOfACrashedServer(t *testing.T) {
 	for _, style := range sessionStyles {
 		select {
 		case <-locks[style].Lost():
-		case <-time.After(10 * time.Second):
+		case <-time.After(hang):
 			t.Fatal("not told")
 		}
 	}
@@ -114,13 +114,13 @@ func TestServerEndsASilentSessionAfterTheTTL(t *testing.T) {
 		const ttl = 2 * time.Second
 		l := locker(t, style, connect(t, db.Via(p.Addr())), fencelock.TTL(ttl))
 		other := locker(t, style, connect(t, db.URL()), fencelock.TTL(time.Minute))
-		lock := acquire(t, l, "a")
 		start := time.Now()
+		lock := acquire(t, l, "a")
 		p.Drop(testserver.Both)
 		next := acquire(t, other, "a")
 		require.Error(t, lock.Err(), "the holder knew it before")
-		require.Greater(t, time.Since(start), ttl/2)
-		require.Less(t, time.Since(start), ttl+10*time.Second)
+		require.Greater(t, time.Since(start), ttl)
+		require.Less(t, time.Since(start), ttl+20*time.Second, "the default TTL is 30 s")
 		release(t, next)
 		p.Cut()
 	})
@@ -150,17 +150,13 @@ func TestHoldIsRenewedAndReleasedWhileThePoolIsUsedUp(t *testing.T) {
 	eachStyle(t, func(t *testing.T, style string) {
 		db := database(t)
 		pool := connect(t, db.URL(), func(c *pgxpool.Config) { c.MaxConns = 2 })
-		const ttl = 2 * time.Second
-		l := locker(t, style, pool, fencelock.TTL(ttl))
+		observe, results := renewals()
+		l := locker(t, style, pool, fencelock.TTL(time.Hour), observe)
 		lock := acquire(t, l, "a")
 		for range 2 {
 			begin(t, pool)
 		}
-		select {
-		case <-lock.Lost():
-			t.Fatal(lock.Err())
-		case <-time.After(2 * ttl):
-		}
+		renew(t, lock, results)
 		release(t, lock)
 	})
 }
@@ -255,7 +251,7 @@ func TestWaitersAreServedInTheOrderTheyCame(t *testing.T) {
 		order := make(chan int, n)
 		for i := range n {
 			// A new statement may lose some places, and a busy machine takes seconds to start them all.
-			l := pg.WithSlice(locker(t, style, connect(t, db.URL())), 20*time.Second)
+			l := pg.WithSlice(locker(t, style, connect(t, db.URL())), time.Hour)
 			go func() {
 				lock, err := l.Acquire(long(t), "a")
 				if err != nil {

@@ -122,7 +122,7 @@ func TestSetUps(t *testing.T) {
 				}
 				working = []string{"lease"}
 			}
-			var all sync.WaitGroup // each waits for a renewal
+			var all sync.WaitGroup
 			for _, style := range working {
 				all.Go(func() { t.Run(style, func(t *testing.T) { lockWorks(t, style, pool, prefix) }) })
 			}
@@ -147,7 +147,7 @@ func lockWorks(t *testing.T, style string, pool *pgxpool.Pool, prefix fencelock.
 	const holder = `it's \ "é" $1`
 	name := style + ` it's \`
 	observe, results := renewals()
-	a := locker(t, style, pool, prefix, fencelock.Holder(holder), fencelock.TTL(12*time.Second), observe)
+	a := locker(t, style, pool, prefix, fencelock.Holder(holder), fencelock.TTL(time.Hour), observe)
 	b := locker(t, style, pool, prefix)
 	first, err := a.TryAny(long(t), name)
 	require.NoError(t, err)
@@ -156,7 +156,7 @@ func lockWorks(t *testing.T, style string, pool *pgxpool.Pool, prefix fencelock.
 	var held *fencelock.HeldError
 	require.ErrorAs(t, err, &held)
 	require.Equal(t, holder, held.Holder)
-	renewed(t, first, results)
+	renew(t, first, results)
 	var opts []fencelock.Option
 	if style == "advisory" { // NewRow covers the exclusive wait
 		opts = append(opts, fencelock.Shared())

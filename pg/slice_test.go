@@ -1,7 +1,6 @@
 package pg_test
 
 import (
-	"context"
 	"sync"
 	"testing"
 	"time"
@@ -32,9 +31,7 @@ func TestWaitersDoNotHoldUpTheDatabase(t *testing.T) {
 			done <- err
 		}()
 		waiting(t, l, "a", 1)
-		ctx, cancel := context.WithTimeout(long(t), 10*time.Second)
-		defer cancel()
-		_, err = pool.Exec(ctx, "CREATE INDEX CONCURRENTLY ON data (i)")
+		_, err = pool.Exec(long(t), "CREATE INDEX CONCURRENTLY ON data (i)")
 		require.NoError(t, err)
 		require.Empty(t, done, "the waiter waits on")
 		release(t, lock)

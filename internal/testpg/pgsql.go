@@ -297,7 +297,7 @@ func (d Driver) keepsItsTables(t *testing.T) {
 	require.Equal(t, []string{"fencelock/old"}, server.Strings(`SELECT name FROM "my locks".app_fences`))
 
 	closed := d.open(t, server.URL())
-	l, err = pgsql.NewLease(closed, where...)
+	l, err = pgsql.NewLease(closed, append(where, fencelock.TTL(time.Hour))...)
 	require.NoError(t, err)
 	testlock.CloseClientFirst(t, l, func() { _ = closed.Close() })
 }

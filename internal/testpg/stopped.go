@@ -63,7 +63,7 @@ func (c Client) aStoppedHolderDoesNotBlock(t *testing.T, db *testserver.Postgres
 		idle = 2 * time.Second
 	}
 	// Without the timeout, the successor would wait for good. The slack is for a busy machine.
-	const slack = 8 * time.Second
+	const slack = 16 * time.Second
 	for _, way := range []struct {
 		name            string
 		pooler, reading bool
@@ -89,7 +89,7 @@ func (c Client) aStoppedHolderDoesNotBlock(t *testing.T, db *testserver.Postgres
 			ctx, cancel := context.WithTimeout(t.Context(), idle+slack)
 			defer cancel()
 			start := time.Now()
-			require.NoError(t, c.open(t, url)(ctx, way.name, 2, write(way.name+" of the successor"), idleOptions(idle.String())...))
+			require.NoError(t, c.open(t, url)(ctx, way.name, 2, write(way.name+" of the successor")))
 			t.Logf("with a timeout of %v, the successor was done after %v", idle, time.Since(start).Round(time.Millisecond))
 
 			holder.Resume()

@@ -89,8 +89,8 @@ func (t txTest) cancelledWaiters() {
 			require.ErrorIs(t, t.pool.WithTxLock(ctx, t.name, increment), context.DeadlineExceeded)
 			cancel()
 		}
-		require.EventuallyWithT(t, func(c *assert.CollectT) { assert.LessOrEqual(c, t.waiters(), 2) }, 10*time.Second, 10*time.Millisecond)
-		require.Eventually(t, func() bool { return t.pool.InUse() == 0 }, 10*time.Second, 10*time.Millisecond, "all connections are back")
+		testlock.Eventually(t, func() bool { return t.waiters() <= 2 }, "at most two sessions wait")
+		testlock.Eventually(t, func() bool { return t.pool.InUse() == 0 }, "all connections are back")
 	})
 	require.NoError(t, t.call(increment))
 	t.requireCount(1)
@@ -137,7 +137,7 @@ func (t txTest) triesOnNewName() {
 	results, decided := make(chan error, tries), make(chan struct{})
 	for range tries {
 		go func() {
-			results <- t.call(func(ClientTx) error { <-decided; return nil }, fencelock.Wait(0), t.RepeatableRead)
+			results <- t.call(func(ClientTx) error { <-decided; return nil }, fencelock.Wait(0), t.RepeatableRead, t.IdleTimeout(time.Hour))
 		}()
 	}
 	for range tries - 1 {
