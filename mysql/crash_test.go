@@ -19,7 +19,7 @@ func TestACrashWithAHolderAndAWaiterLeavesNothing(t *testing.T) {
 	s := watched(t)
 	for style, create := range styles {
 		db := dial(t, s.DSN(), otherSettings)
-		holder, waiter := open(t, create, db, fencelock.TTL(time.Minute)), open(t, create, db)
+		holder, waiter := open(t, create, db, fencelock.TTL(time.Hour)), open(t, create, db)
 		lock := acquire(t, holder, style)
 		got := waitFor(t.Context(), waiter, style)
 		if style == "lease" {

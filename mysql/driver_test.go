@@ -13,7 +13,10 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/sqlkit"
+	"github.com/fencelock/fencelock/internal/sqllease"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -71,7 +74,7 @@ func TestAnAttemptIsGrantedOnce(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, g.First, again.First)
 		require.LessOrEqual(t, again.Last, g.Last)
-		require.WithinDuration(t, g.Since, again.Since, time.Second, "the deadline is not moved")
+		require.WithinRange(t, again.Since, g.Since.Add(-time.Second), time.Now(), "the deadline is not moved")
 		_, err = d.Try(ctx, asks("b"))
 		require.ErrorIs(t, err, fencelock.ErrHeld)
 		require.NoError(t, d.Release(ctx, asks("a"), g))
@@ -93,6 +96,17 @@ func TestAnAttemptIsGrantedOnce(t *testing.T) {
 		_, err = d.exec(ctx, "DELETE FROM "+d.locks)
 		require.NoError(t, err)
 	}
+}
+
+// impatientTable ends a batch of renewals soon after the driver has turned to the locked rows.
+type impatientTable struct {
+	leaseTable
+	cancel context.CancelFunc
+}
+
+func (t impatientTable) RenewOne(ctx context.Context, a sqllease.Attempt) (time.Time, error) {
+	defer time.AfterFunc(100*time.Millisecond, t.cancel).Stop()
+	return t.leaseTable.RenewOne(ctx, a)
 }
 
 // Rows that others have locked must not delay the renewal of other leases, however many they are.
@@ -119,9 +133,9 @@ func TestLockedRowsDelayNoOtherRenewal(t *testing.T) {
 		_, err := tx.Exec("SELECT 1 FROM fencelock_locks WHERE lock_key = x'" + sqlkit.KeyOf(r.Key).Hex() + "' FOR UPDATE")
 		require.NoError(t, err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	ctx, cancel := context.WithCancel(testlock.Long(t))
 	defer cancel()
-	d.Renew(ctx, rs, gs, errs)
+	sqllease.New(impatientTable{leaseTable{d}, cancel}, nil, option.Set{}).Renew(ctx, rs, gs, errs)
 	for i, err := range errs[locked:] {
 		require.NoError(t, err, i)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mysql"
 )
@@ -22,22 +23,25 @@ func TestGrantAfterARowLockWaitHasItsTime(t *testing.T) {
 	t.Parallel()
 	s := database(t)
 	db := dial(t, s.DSN())
-	const ttl = 3 * time.Second
+	// The holder gives up a hundredth of the TTL as a margin, which must not hide the wait.
+	const ttl, wait = 30 * time.Second, 1500 * time.Millisecond
 	l := open(t, mysql.NewLease, db, fencelock.TTL(ttl))
 	cycle(t, l, "n")
 	tx, err := db.BeginTx(long(t), nil)
 	require.NoError(t, err)
 	_, err = tx.Exec("SELECT 1 FROM fencelock_locks WHERE lock_key = " + keyOf("n") + " FOR UPDATE")
 	require.NoError(t, err)
-	time.AfterFunc(ttl/2, func() { _ = tx.Rollback() })
+	time.AfterFunc(wait, func() { _ = tx.Rollback() })
 	lock := acquire(t, l, "n")
 	until := time.Now().Add(lock.Valid())
 	left := micros(t, s.Strings("SELECT expires_at - " + now + " FROM fencelock_locks")[0])
 	// The query may take long, so compare points in time and not what is left until then.
 	require.LessOrEqual(t, time.Until(until), left+50*time.Millisecond)
+	asked := time.Now()
+	lease.RenewNow(lock)
 	eventually(t, func() bool {
 		require.NoError(t, lock.Err())
-		return lock.Valid() > ttl*3/4
+		return time.Since(asked)+lock.Valid() > ttl-wait/2
 	}, "the full TTL")
 	release(t, lock)
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -200,7 +201,7 @@ func TestANewNameCostsNoMoreRoundTrips(t *testing.T) {
 	s := database(t)
 	locker := func(style constructor, opts ...fencelock.Option) func(*sql.DB) func(string) {
 		return func(db *sql.DB) func(string) {
-			l := open(t, style, db)
+			l := open(t, style, db, fencelock.TTL(time.Hour))
 			return func(name string) { cycle(t, l, name, opts...) }
 		}
 	}

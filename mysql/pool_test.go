@@ -152,7 +152,7 @@ func TestASessionThatIsReplacedHoldsNoLock(t *testing.T) {
 		})
 		t.Run(method+" while it is held", func(t *testing.T) {
 			db, sp := spyOn(t, s.DSN())
-			lock := acquire(t, open(t, create, db), t.Name())
+			lock := acquire(t, open(t, create, db, fencelock.TTL(time.Hour)), t.Name())
 			replaceAt(t, sp, "@@global.read_only")
 			require.Equal(t, fencelock.SessionGone, lost(t, lock, ended).Reason)
 		})
@@ -243,6 +243,9 @@ func TestLongDurationsWork(t *testing.T) {
 }
 
 func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	s := database(t)
 	const ttl = 5 * time.Second

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mysql"
 )
@@ -28,13 +29,13 @@ func statementsArePrepared(t *testing.T, s *testserver.MySQL) {
 	db.SetConnMaxIdleTime(0)
 	none := func() bool { return s.Count("Prepared_stmt_count") == 0 }
 	eventually(t, none, "earlier connections end")
-	l := open(t, mysql.NewLease, db)
+	l := open(t, mysql.NewLease, db, fencelock.TTL(time.Hour))
 	cycle(t, l, "n")
 	require.False(t, none())
 	require.NoError(t, l.Close(long(t)))
 	eventually(t, none, "the server to forget the statements")
 	s.Exec("SET GLOBAL max_prepared_stmt_count = 0")
-	l = open(t, mysql.NewLease, db)
+	l = open(t, mysql.NewLease, db, fencelock.TTL(time.Hour))
 	cycle(t, l, "n")
 	require.True(t, none())
 }
@@ -45,7 +46,7 @@ func acquireClosesNoStatement(t *testing.T, server *testserver.MySQL) {
 	proxy := testserver.NewProxy(t, server.Addr())
 	db := dial(t, server.Via(proxy.Addr()))
 	db.SetConnMaxIdleTime(0)
-	l := open(t, mysql.NewLease, db)
+	l := open(t, mysql.NewLease, db, fencelock.TTL(time.Hour))
 	testserver.Link{Proxy: proxy}.Delay(20 * time.Millisecond) // so that the calls overlap
 	before := server.Count("Com_stmt_close")
 	var calls sync.WaitGroup

@@ -15,13 +15,13 @@ import (
 // the row that the previous holder has committed.
 func TestASerializableTransactionGoesOnAfterItHasWaitedForACommit(t *testing.T) {
 	t.Parallel()
-	serializable := mysql.Isolation(sql.LevelSerializable)
+	serializable, patient := mysql.Isolation(sql.LevelSerializable), mysql.IdleTimeout(time.Hour)
 	for name, run := range map[string]func(*testing.T, *sql.DB, fencelock.Token, func(*sql.Tx) error) error{
 		"WithFence": func(t *testing.T, db *sql.DB, token fencelock.Token, fn func(*sql.Tx) error) error {
-			return mysql.WithFence(long(t), db, "n", token, fn, serializable)
+			return mysql.WithFence(long(t), db, "n", token, fn, serializable, patient)
 		},
 		"WithTxLock": func(t *testing.T, db *sql.DB, _ fencelock.Token, fn func(*sql.Tx) error) error {
-			return mysql.WithTxLock(long(t), db, "n", fn, serializable)
+			return mysql.WithTxLock(long(t), db, "n", fn, serializable, patient)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -39,7 +39,7 @@ func TestASerializableTransactionGoesOnAfterItHasWaitedForACommit(t *testing.T) 
 			result := make(chan error, 1)
 			require.NoError(t, run(t, first, 2, func(tx *sql.Tx) error {
 				go func() { result <- run(t, second, 3, note("second")) }()
-				require.Eventually(t, func() bool { return len(s.Strings(waiters)) > 0 }, 8*time.Second, 10*time.Millisecond)
+				eventually(t, func() bool { return len(s.Strings(waiters)) > 0 }, "the second one waits")
 				return note("first")(tx)
 			}))
 			require.NoError(t, <-result)

@@ -24,8 +24,7 @@ func TestLockersShareAPool(t *testing.T) {
 			db := dial(t, s.DSN())
 			db.SetMaxOpenConns(4)
 			lockers := []*mysql.Locker{open(t, newLocker, db), open(t, newLocker, db)}
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-			defer cancel()
+			ctx := long(t)
 			var all sync.WaitGroup
 			for i := range 40 {
 				all.Go(func() {

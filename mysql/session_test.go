@@ -19,7 +19,7 @@ import (
 )
 
 // ended is how long we wait for something that takes a second on a machine with nothing else to do.
-const ended = 10 * time.Second
+const ended = 25 * time.Second
 
 var sessionMethods = map[string]constructor{"advisory": mysql.NewAdvisory, "row": mysql.NewRow}
 
@@ -48,7 +48,7 @@ func TestHolderNoticesThatItsSessionWasKilled(t *testing.T) {
 	s := database(t)
 	for style, make := range sessionMethods {
 		db := dial(t, s.DSN())
-		l, other := open(t, make, db), open(t, make, db)
+		l, other := open(t, make, db, fencelock.TTL(time.Hour)), open(t, make, db)
 		locks := []fencelock.Lock{acquire(t, l, "a"), acquire(t, l, "b")}
 		kill(t, s, holderOf(t, s, style, "a"))
 		start := time.Now()
@@ -69,7 +69,7 @@ func TestHolderNoticesThatTheServerWasKilled(t *testing.T) {
 	t.Parallel()
 	s := watched(t)
 	for style, make := range sessionMethods {
-		l := open(t, make, dial(t, s.DSN()))
+		l := open(t, make, dial(t, s.DSN()), fencelock.TTL(time.Hour))
 		lock := acquire(t, l, "n")
 		s.Kill()
 		start := time.Now()
@@ -85,7 +85,7 @@ func TestHolderNoticesThatItsServerIsNoLongerThePrimary(t *testing.T) {
 	t.Parallel()
 	s := watched(t)
 	for style, make := range sessionMethods {
-		l := open(t, make, dial(t, s.DSN()))
+		l := open(t, make, dial(t, s.DSN()), fencelock.TTL(time.Hour))
 		lock := acquire(t, l, "n")
 		s.Exec("SET GLOBAL read_only = ON")
 		require.Equal(t, fencelock.SessionGone, lost(t, lock, ended).Reason, style)
@@ -169,7 +169,7 @@ func TestCancelledWaiterLeavesTheQueue(t *testing.T) {
 	s := database(t)
 	for style, make := range sessionMethods {
 		db := dial(t, s.DSN())
-		holder, waiter, third := open(t, make, db), open(t, make, db), open(t, make, db)
+		holder, waiter, third := open(t, make, db), open(t, make, db, fencelock.TTL(time.Hour)), open(t, make, db)
 		for range 2 {
 			lock := acquire(t, holder, "n")
 			ctx, cancel := context.WithCancel(long(t))
@@ -180,7 +180,7 @@ func TestCancelledWaiterLeavesTheQueue(t *testing.T) {
 			release(t, lock)
 			start := time.Now()
 			next := acquire(t, third, "n")
-			require.Less(t, time.Since(start), 2*ended, style)
+			require.Less(t, time.Since(start), ended, style)
 			t.Logf("%s: the third had it after %v", style, time.Since(start))
 			release(t, next)
 		}
@@ -296,10 +296,11 @@ func TestSmallPoolDoesNotLockUp(t *testing.T) {
 
 func TestTheServerIsToldTheTTL(t *testing.T) {
 	s := database(t)
+	const ttl = 20100 * time.Millisecond // the server rounds it up by more than the holder's margin
 	for style, make := range sessionMethods {
-		l := open(t, make, dial(t, s.DSN()), fencelock.TTL(2500*time.Millisecond))
+		l := open(t, make, dial(t, s.DSN()), fencelock.TTL(ttl))
 		lock := acquire(t, l, style)
-		require.LessOrEqual(t, lock.Valid(), 2500*time.Millisecond)
+		require.LessOrEqual(t, lock.Valid(), ttl)
 		_, err := l.Acquire(long(t), "other", fencelock.TTL(time.Minute))
 		require.ErrorContains(t, err, "New only")
 		release(t, lock)

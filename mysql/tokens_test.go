@@ -93,7 +93,7 @@ func TestTokensSurviveAKilledServer(t *testing.T) {
 		var all sync.WaitGroup
 		for style, make := range styles {
 			for i := range 4 {
-				l, name := open(t, make, dial(t, s.DSN()), fencelock.TTL(2*time.Second)), fmt.Sprint(style, i)
+				l, name := open(t, make, dial(t, s.DSN()), fencelock.TTL(time.Hour)), fmt.Sprint(style, i)
 				all.Go(func() {
 					for {
 						lock, err := l.TryAcquire(long(t), name)

@@ -109,7 +109,7 @@ func TestWithFenceOptions(t *testing.T) {
 		}, mysql.Isolation(level)))
 	}
 	for want, opts := range map[int][]fencelock.Option{
-		10: nil, 2: {mysql.IdleTimeout(1500 * time.Millisecond)}, 28800: {mysql.IdleTimeout(0)}, 31536000: {mysql.IdleTimeout(math.MaxInt64)},
+		10: nil, 62: {mysql.IdleTimeout(61500 * time.Millisecond)}, 28800: {mysql.IdleTimeout(0)}, 31536000: {mysql.IdleTimeout(math.MaxInt64)},
 	} {
 		var seconds int
 		require.NoError(t, mysql.WithFence(long(t), db, "n", 10, func(tx *sql.Tx) error {
