@@ -21,8 +21,8 @@ var _ fencelock.Checker = (*zk.Locker)(nil)
 
 func TestTheFixForASessionTimeoutThatTheServerHasChangedKeepsItsData(t *testing.T) {
 	t.Parallel()
-	z := testserver.StartZooKeeper(t, "minSessionTimeout=8000", "maxSessionTimeout=20000", "maxClientCnxns=8")
-	testlock.Check(t, open(t, one(z), fencelock.TTL(10*time.Second))).RequireOnly(t)
+	z := testserver.StartZooKeeper(t, "minSessionTimeout=26000", "maxSessionTimeout=28000", "maxClientCnxns=8")
+	testlock.Check(t, open(t, one(z), fencelock.TTL(27*time.Second))).RequireOnly(t)
 	others := client(t, z.Addr())
 	_, err := others.Create("/foreign", []byte("kept"), gozk.FlagPersistent, gozk.WorldACL(gozk.PermAll))
 	require.NoError(t, err)
@@ -30,14 +30,14 @@ func TestTheFixForASessionTimeoutThatTheServerHasChangedKeepsItsData(t *testing.
 
 	cut := testlock.Check(t, open(t, one(z)))
 	cut.RequireOnly(t, "warning session")
-	raised := testlock.Check(t, open(t, one(z), fencelock.TTL(5*time.Second)))
+	raised := testlock.Check(t, open(t, one(z), fencelock.TTL(24*time.Second)))
 	raised.RequireOnly(t, "unknown trial", "failure session")
 
 	config, err := os.OpenFile(filepath.Join(z.Dir(), "zoo.cfg"), os.O_WRONLY|os.O_APPEND, 0)
 	require.NoError(t, err)
 	for _, f := range []fencelock.Finding{
-		cut.Require(t, "session", fencelock.LevelWarning, "set the TTL to 20s", "zoo.cfg", "other clients"),
-		raised.Require(t, "session", fencelock.LevelFailure, "set the TTL to 8s", "zoo.cfg", "other clients"),
+		cut.Require(t, "session", fencelock.LevelWarning, "set the TTL to 28s", "zoo.cfg", "other clients"),
+		raised.Require(t, "session", fencelock.LevelFailure, "set the TTL to 26s", "zoo.cfg", "other clients"),
 	} {
 		_, err = fmt.Fprintln(config, regexp.MustCompile(`\w+=\d+`).FindString(f.Fix))
 		require.NoError(t, err)
@@ -45,7 +45,7 @@ func TestTheFixForASessionTimeoutThatTheServerHasChangedKeepsItsData(t *testing.
 	require.NoError(t, config.Close())
 	z.Restart()
 	testlock.Check(t, open(t, one(z))).RequireOnly(t)
-	testlock.Check(t, open(t, one(z), fencelock.TTL(5*time.Second))).RequireOnly(t)
+	testlock.Check(t, open(t, one(z), fencelock.TTL(24*time.Second))).RequireOnly(t)
 	data, _, err := client(t, z.Addr()).Get("/foreign")
 	require.NoError(t, err)
 	require.Equal(t, "kept", string(data))
@@ -69,7 +69,7 @@ func TestCheckFindsServersThatAreNotOneEnsemble(t *testing.T) {
 	t.Parallel()
 	z, other := testserver.SharedZooKeeper(t), testserver.StartZooKeeper(t)
 	prefix := fencelock.Prefix(testserver.Prefix(t))
-	found := testlock.Check(t, open(t, []string{z.Addr(), other.Addr()}, prefix))
+	found := testlock.Check(t, open(t, []string{z.Addr(), other.Addr()}, prefix, patient))
 	found.RequireOnly(t, "unknown trial", "failure members")
 	found.Require(t, "members", fencelock.LevelFailure, z.Addr(), other.Addr(), "two holders")
 	eventually(t, func() bool { return len(other.Sessions())+len(other.Ephemerals()) == 0 }, "the check has left nothing")

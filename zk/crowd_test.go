@@ -57,7 +57,7 @@ func TestACallThatGivesUpDoesNotFailThoseThatShareItsListing(t *testing.T) {
 	z, name := testserver.SharedZooKeeper(t), testserver.Prefix(t)
 	p := testserver.NewProxy(t, z.Addr())
 	p.Freeze(testserver.ToClient) // the listing waits for the session
-	l := open(t, []string{p.Addr()})
+	l := open(t, []string{p.Addr()}, noHeartbeats)
 	ctx, cancel := context.WithCancel(t.Context())
 	first := make(chan error, 1)
 	go func() {

@@ -73,7 +73,7 @@ func killLeaderUnderAHeldLock(t *testing.T, e *testserver.ZooKeepers) {
 // A follower answers reads from its own copy of the data, which may be stale.
 func TestFollower(t *testing.T) {
 	t.Parallel()
-	e := testserver.LinkedZooKeepers(t)
+	e := testserver.LinkedZooKeepers(t, "syncLimit=150") // a member notices after 30 s that it is cut off
 	t.Run("BehindItsLeader", func(t *testing.T) { tryAFreeLockOnAStaleFollower(t, e) })
 	t.Run("BehindAWriterThatHasLeft", func(t *testing.T) { shareALockOnAStaleFollower(t, e) })
 	t.Run("CutOffFromItsLeader", func(t *testing.T) { cutOffAFollower(t, e) })
@@ -142,7 +142,7 @@ func shareALockOnAStaleFollower(t *testing.T, e *testserver.ZooKeepers) {
 // session.
 func cutOffAFollower(t *testing.T, e *testserver.ZooKeepers) {
 	leader, member := e.Leader(), e.Follower()
-	const ttl = 2 * time.Second // less than the time in which the follower notices
+	const ttl = expiringTTL // less than the time in which the follower notices
 	l := open(t, []string{member.Addr()}, fencelock.TTL(ttl))
 	c, there := client(t, leader.Addr()), client(t, member.Addr())
 	lock := acquire(t, l, "cut")

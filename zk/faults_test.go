@@ -184,11 +184,14 @@ func TestANodeThatNobodyWantsAnyMoreIsRemoved(t *testing.T) {
 // The session expires while the server cannot be reached. The holder is notified before that, and the Locker works again.
 func TestASessionThatExpiredIsReplaced(t *testing.T) {
 	t.Parallel()
-	const ttl = 4 * time.Second
+	rounds := 2
+	if testing.Short() {
+		rounds = 1
+	}
 	z := testserver.SharedZooKeeper(t)
 	p, c, name := testserver.NewProxy(t, z.Addr()), client(t, z.Addr()), t.Name()
-	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl))
-	for range 2 {
+	l := open(t, []string{p.Addr()}, fencelock.TTL(expiringTTL))
+	for range rounds {
 		lock := acquire(t, l, name)
 		p.Drop(testserver.Both)
 		why := lost(t, lock)

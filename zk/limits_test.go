@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/zk"
@@ -113,6 +114,9 @@ func TestManyLocksInOneSessionAreReported(t *testing.T) {
 }
 
 func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	const ttl = 22 * time.Second
 	z := testserver.SharedZooKeeper(t)
@@ -140,11 +144,12 @@ func TestLongDurationsWorkOrAreRefusedByName(t *testing.T) {
 		release(t, lock)
 		release(t, receive(t, got))
 
-		l = open(t, one(z), fencelock.TTL(3*time.Second)) // Close waits until a heartbeat notices the Break
+		l = open(t, one(z), noHeartbeats)
 		lock = acquire(t, l, name, fencelock.MinHold(d))
 		release(t, lock)
 		_, err = other.TryAcquire(long(t), name)
 		require.ErrorIs(t, err, fencelock.ErrHeld)
 		require.NoError(t, other.Break(long(t), name, lock.Token()))
+		lease.RenewNow(lock) // Close waits until a heartbeat notices the Break
 	}
 }

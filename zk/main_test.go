@@ -1,6 +1,7 @@
 package zk_test
 
 import (
+	"context"
 	"flag"
 	"net"
 	"os"
@@ -49,6 +50,26 @@ func open(t testing.TB, addrs []string, opts ...fencelock.Option) *zk.Locker {
 	return testlock.Open(t, l, err)
 }
 
+// briefTTL is for tests that wait for a timer of a waiter, which lease.RenewNow cannot trigger. A
+// heartbeat may take a fifth of it, which outlasts a stall of four seconds.
+const briefTTL = 24 * time.Second
+
+// expiringTTL is for tests that wait until a session expires. Its holder is notified after half of
+// it, so that comes first even after a stall of four seconds.
+const expiringTTL = 12 * time.Second
+
+// patient is for tests that count sessions or connections. A Locker waits two seconds for a new
+// session, so in a stall it would ask for another one, and leave the first on the server.
+var patient = zk.Dialer(func(_ context.Context, _, addr string) (net.Conn, error) {
+	return testserver.DialZooKeeperPatiently(addr)
+})
+
+// openPatient is open with the option patient.
+func openPatient(t testing.TB, z *testserver.ZooKeeper, opts ...fencelock.Option) *zk.Locker {
+	t.Helper()
+	return open(t, one(z), append(opts, patient)...)
+}
+
 func lost(t testing.TB, lock fencelock.Lock) *fencelock.LostError {
 	t.Helper()
 	return testlock.Lost(t, lock, 20*time.Second)
@@ -65,8 +86,8 @@ func wants(t testing.TB, c *gozk.Conn, l fencelock.Locker, name string, opts ...
 func client(t testing.TB, addrs ...string) *gozk.Conn {
 	t.Helper()
 	var latest atomic.Pointer[net.Conn]
-	dial := func(network, addr string, timeout time.Duration) (net.Conn, error) {
-		conn, err := net.DialTimeout(network, addr, timeout)
+	dial := func(network, addr string, _ time.Duration) (net.Conn, error) {
+		conn, err := net.DialTimeout(network, addr, 30*time.Second)
 		if err == nil {
 			latest.Store(&conn)
 		}

@@ -33,7 +33,7 @@ func expectingNewNames(t *testing.T, addr string, opts ...fencelock.Option) *zk.
 func TestALockOnANewNameTakesTwoRoundTrips(t *testing.T) {
 	z := testserver.SharedZooKeeper(t)
 	var requests atomic.Int32
-	l := expectingNewNames(t, z.Addr(), fencelock.TTL(40*time.Second), counting(&requests))
+	l := expectingNewNames(t, z.Addr(), noHeartbeats, counting(&requests))
 	cycle := func(name string) (acquiring, releasing int32) {
 		requests.Store(0)
 		lock := acquire(t, l, name)

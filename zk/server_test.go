@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +13,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/zk"
 )
 
 // inTurns starts a server, and returns a function that runs a subtest that has it to itself. A JVM
@@ -38,13 +39,12 @@ func TestWhatTheServerCounts(t *testing.T) {
 	run("AReleaseWakesOneWaiter", aReleaseWakesOneWaiter)
 	run("RepeatedWaitsShareOneWatch", repeatedWaitsShareOneWatch)
 	run("Status", status)
-	run("StatusOutlivesAnIdleSession", statusOutlivesAnIdleSession)
 	run("OneHolderWhereTheCounterWraps", oneHolderWhereTheCounterWraps) // last, because it edits the server's data
 }
 
 func TestAServerWithOtherSettings(t *testing.T) {
 	t.Parallel()
-	run := inTurns(t, "minSessionTimeout=1000", "maxSessionTimeout=9000", "-Dznode.container.checkIntervalMs=20")
+	run := inTurns(t, "minSessionTimeout=20000", "maxSessionTimeout=24000", "-Dznode.container.checkIntervalMs=20")
 	run("ATTLOutsideTheServersBoundsIsRefused", aTTLOutsideTheServersBoundsIsRefused)
 	run("TheDefaultTTLAdaptsToTheServer", theDefaultTTLAdaptsToTheServer)
 	run("TokensRiseWhenTheParentIsRemoved", tokensRiseWhenTheParentIsRemoved)
@@ -52,7 +52,7 @@ func TestAServerWithOtherSettings(t *testing.T) {
 
 // An uncontended acquire and release takes two writes and no read.
 func requestsOfAnUncontendedLock(t *testing.T, z *testserver.ZooKeeper) {
-	l := open(t, one(z), noHeartbeats)
+	l := openPatient(t, z, noHeartbeats)
 	release(t, acquire(t, l, "n"))
 	reads, changes := metric(z, "zk_cnt_readlatency"), writes(t, z)
 	const cycles = 10
@@ -64,8 +64,8 @@ func requestsOfAnUncontendedLock(t *testing.T, z *testserver.ZooKeeper) {
 }
 
 func tryAcquireOfATakenLockWritesNothing(t *testing.T, z *testserver.ZooKeeper) {
-	lock := acquire(t, open(t, one(z), noHeartbeats), "n")
-	other := open(t, one(z), noHeartbeats)
+	lock := acquire(t, openPatient(t, z, noHeartbeats), "n")
+	other := openPatient(t, z, noHeartbeats)
 	_, err := other.TryAcquire(long(t), "n")
 	require.ErrorIs(t, err, fencelock.ErrHeld)
 	before := writes(t, z)
@@ -81,10 +81,10 @@ func tryAcquireOfATakenLockWritesNothing(t *testing.T, z *testserver.ZooKeeper) 
 func aReleaseWakesOneWaiter(t *testing.T, z *testserver.ZooKeeper) {
 	const waiters = 20
 	c := client(t, z.Addr())
-	lock := acquire(t, open(t, one(z)), "n")
+	lock := acquire(t, openPatient(t, z), "n")
 	var all []<-chan testlock.Result
 	for range waiters {
-		all = append(all, wants(t, c, open(t, one(z)), "n"))
+		all = append(all, wants(t, c, openPatient(t, z), "n"))
 	}
 	events := func(kind string) int { return metric(z, "zk_sum_node_"+kind+"_watch_count") }
 	deleted, children, changed := events("deleted"), events("children"), events("changed")
@@ -101,8 +101,8 @@ func aReleaseWakesOneWaiter(t *testing.T, z *testserver.ZooKeeper) {
 
 // A wait that is given up leaves its watch; the next one uses it.
 func repeatedWaitsShareOneWatch(t *testing.T, z *testserver.ZooKeeper) {
-	lock := acquire(t, open(t, one(z)), "n")
-	l := open(t, one(z))
+	lock := acquire(t, openPatient(t, z), "n")
+	l := openPatient(t, z)
 	watches := func() int { return metric(z, "zk_watch_count") }
 	_, err := l.TryAcquire(long(t), "n")
 	require.ErrorIs(t, err, fencelock.ErrHeld) // connected
@@ -122,7 +122,7 @@ func repeatedWaitsShareOneWatch(t *testing.T, z *testserver.ZooKeeper) {
 }
 
 func status(t *testing.T, z *testserver.ZooKeeper) {
-	l, c := open(t, one(z)), client(t, z.Addr())
+	l, c := openPatient(t, z), client(t, z.Addr())
 	status := func() fencelock.Status {
 		s, err := l.Status(long(t), "n")
 		require.NoError(t, err)
@@ -130,8 +130,8 @@ func status(t *testing.T, z *testserver.ZooKeeper) {
 	}
 	require.Equal(t, fencelock.Status{}, status())
 	eventually(t, func() bool { return len(z.Sessions()) == 1 }, "only the test's own session is left")
-	lock := acquire(t, open(t, one(z), fencelock.Holder("web-3")), "n", fencelock.Passes(0))
-	got := wants(t, c, open(t, one(z)), "n")
+	lock := acquire(t, openPatient(t, z, fencelock.Holder("web-3")), "n", fencelock.Passes(0))
+	got := wants(t, c, openPatient(t, z), "n")
 	s := status()
 	require.WithinDuration(t, time.Now(), s.Since, time.Minute)
 	s.Since = time.Time{}
@@ -145,58 +145,56 @@ func status(t *testing.T, z *testserver.ZooKeeper) {
 
 // Status does not fail because the session is closed meanwhile that nobody has used
 // for long.
-func statusOutlivesAnIdleSession(t *testing.T, z *testserver.ZooKeeper) {
-	p := testserver.NewProxy(t, z.Addr())
-	l := open(t, []string{p.Addr()}, fencelock.TTL(4*time.Second))
-	lock := acquire(t, l, "n")
-	first := z.Sessions() // after the release, the Locker may close its session before a busy server has listed it
-	require.Len(t, first, 1)
-	release(t, lock)
-	p.Drop(testserver.ToClient)
-	done := make(chan error, 1)
+func TestStatusOutlivesAnIdleSession(t *testing.T) {
+	t.Parallel()
+	var swallow atomic.Bool
+	l := open(t, one(testserver.SharedZooKeeper(t)), noHeartbeats, tap(func(uint32) bool { return !swallow.Swap(false) }))
+	testlock.Cycle(t, l, t.Name())
+	swallow.Store(true)
+	ctx, done := long(t), make(chan error, 1)
 	go func() {
-		_, err := l.Status(long(t), "n")
+		_, err := l.Status(ctx, t.Name())
 		done <- err
 	}()
-	eventually(t, func() bool { return !slices.Contains(z.Sessions(), first[0]) }, "closed")
-	p.Heal()
+	eventually(t, func() bool { return !swallow.Load() }, "Status waits for a reply")
+	require.NoError(t, zk.Idle(ctx, l))
 	require.NoError(t, <-done)
 }
 
 func aTTLOutsideTheServersBoundsIsRefused(t *testing.T, z *testserver.ZooKeeper) {
-	for ttl, granted := range map[time.Duration]string{500 * time.Millisecond: "1s", 20 * time.Second: "9s"} {
-		l := open(t, one(z), fencelock.TTL(ttl))
+	for ttl, granted := range map[time.Duration]string{10 * time.Second: "20s", time.Minute: "24s"} {
+		l := openPatient(t, z, fencelock.TTL(ttl))
 		for _, f := range []func(context.Context, string, ...fencelock.Option) (fencelock.Lock, error){l.Acquire, l.TryAcquire} {
 			_, err := f(long(t), "n")
 			require.ErrorContains(t, err, fmt.Sprintf("the server offers a session timeout of %s instead of the TTL of %v", granted, ttl))
 		}
 	}
-	lock := acquire(t, open(t, one(z), fencelock.TTL(9*time.Second)), "n")
-	require.Less(t, lock.Valid(), 4500*time.Millisecond)
+	lock := acquire(t, openPatient(t, z, fencelock.TTL(24*time.Second)), "n")
+	require.Less(t, lock.Valid(), 12*time.Second)
 	require.Eventually(t, func() bool { return len(z.Sessions()) == 1 }, 20*time.Second, 5*time.Millisecond, "no session is left")
 	release(t, lock)
 }
 
 func theDefaultTTLAdaptsToTheServer(t *testing.T, z *testserver.ZooKeeper) {
 	warnings := make(chan error, 10)
-	l := open(t, one(z), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+	l := openPatient(t, z, fencelock.Observe(func(_ context.Context, e fencelock.Event) {
 		if e.Kind == fencelock.EventWarn {
 			warnings <- e.Err
 		}
 	}))
 	lock := acquire(t, l, "n")
-	require.ErrorContains(t, <-warnings, "does not accept the default TTL of 30s, so this Locker uses 9s")
-	require.Less(t, lock.Valid(), 4500*time.Millisecond)
+	require.ErrorContains(t, <-warnings, "does not accept the default TTL of 30s, so this Locker uses 24s")
+	require.Less(t, lock.Valid(), 12*time.Second)
 
 	// Status holds no lock, so it does not matter which timeout its session has.
-	status, err := open(t, one(z), fencelock.TTL(time.Minute)).Status(long(t), "n")
+	status, err := openPatient(t, z, fencelock.TTL(time.Minute)).Status(long(t), "n")
 	require.NoError(t, err)
 	require.True(t, status.Held)
 	release(t, lock)
 }
 
 func tokensRiseWhenTheParentIsRemoved(t *testing.T, z *testserver.ZooKeeper) {
-	l, c := open(t, one(z)), client(t, z.Addr())
+	l, c := openPatient(t, z), client(t, z.Addr())
 	var last fencelock.Token
 	for range 3 {
 		eventually(t, func() bool { ok, _, err := c.Exists("/fencelock"); return err == nil && !ok }, "the server has removed all")

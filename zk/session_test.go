@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/zk"
 )
@@ -19,11 +20,19 @@ import (
 // Thousands of concurrent calls once made a Locker lose a lock that it had held for a long time.
 func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 	t.Parallel()
-	const ttl, goroutines = 10 * time.Second, 1500
+	const goroutines = 1500
 	z := testserver.SharedZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
-	var renewals atomic.Int32
-	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl), fencelock.Prefix(testserver.Prefix(t)), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+	var renewals, started, calls, callsAtHeartbeat atomic.Int32
+	count := tap(func(op uint32) bool {
+		if op == opMulti {
+			callsAtHeartbeat.Store(calls.Load())
+		} else {
+			calls.Add(1)
+		}
+		return true
+	})
+	l := open(t, []string{p.Addr()}, noHeartbeats, count, fencelock.Prefix(testserver.Prefix(t)), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
 		if e.Kind == fencelock.EventRenew && e.Name == "held" && e.Err == nil {
 			renewals.Add(1)
 		}
@@ -35,14 +44,20 @@ func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range goroutines {
 		all.Go(func() {
+			started.Add(1)
 			for ctx.Err() == nil {
 				_, _ = l.Status(ctx, fmt.Sprint(i)) // it waits like any call, and leaves nothing to clean up
 			}
 		})
 	}
-	before := renewals.Load()
-	eventually(t, func() bool { return renewals.Load() > before+3 || lock.Err() != nil }, "renewed again and again, or lost")
-	require.NoError(t, lock.Err())
+	eventually(t, func() bool { return started.Load() == goroutines }, "all goroutines make calls")
+	for range 4 {
+		renewalsBefore, callsBefore := renewals.Load(), calls.Load()
+		lease.RenewNow(lock)
+		eventually(t, func() bool { return renewals.Load() > renewalsBefore || lock.Err() != nil }, "renewed or lost")
+		require.NoError(t, lock.Err())
+		require.Less(t, callsAtHeartbeat.Load()-callsBefore, int32(goroutines/2), "so many calls were sent before the heartbeat")
+	}
 	cancel()
 	p.Delay(testserver.ToClient, 0, 0)
 	all.Wait()
@@ -51,7 +66,7 @@ func TestHeartbeatsDoNotWaitBehindOtherCalls(t *testing.T) {
 
 func TestALockCountsFromTheSendingOfAConfirmedWrite(t *testing.T) {
 	t.Parallel()
-	const ttl, delay = 20 * time.Second, 500 * time.Millisecond
+	const ttl, delay = 40 * time.Second, 500 * time.Millisecond // delay exceeds the safety margin
 	p := testserver.NewProxy(t, testserver.SharedZooKeeper(t).Addr())
 	renewed := make(chan error, 10)
 	l := open(t, []string{p.Addr()}, fencelock.TTL(ttl), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
@@ -63,6 +78,7 @@ func TestALockCountsFromTheSendingOfAConfirmedWrite(t *testing.T) {
 	p.Delay(testserver.ToClient, delay, 0)
 	lock := acquire(t, l, t.Name())
 	require.Less(t, lock.Valid(), ttl/2-delay)
+	lease.RenewNow(lock)
 	require.NoError(t, <-renewed)
 	require.Less(t, lock.Valid(), ttl/2-delay)
 	p.Delay(testserver.ToClient, 0, 0)

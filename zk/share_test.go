@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	gozk "github.com/go-zookeeper/zk"
 	"github.com/stretchr/testify/assert"
@@ -106,7 +105,7 @@ func TestWaitingReadersLearnTheNextHolderFromFewListings(t *testing.T) {
 	}()
 	eventually(t, func() bool { return len(queue(t, c, name)) == 3 }, "the writer queues")
 	var listings, reads atomic.Int32
-	l := open(t, one(z), fencelock.TTL(12*time.Second), tap(func(op uint32) bool {
+	l := open(t, one(z), fencelock.TTL(briefTTL), tap(func(op uint32) bool {
 		switch op {
 		case opGetChildren:
 			listings.Add(1)

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/zk"
@@ -66,12 +67,12 @@ func TestAuthAndACL(t *testing.T) {
 func TestDialerIsUsed(t *testing.T) {
 	z := testserver.SharedZooKeeper(t)
 	var dialed atomic.Int32
-	l := open(t, []string{"nowhere.invalid"}, zk.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+	l := open(t, []string{"nowhere.invalid"}, zk.Dialer(func(_ context.Context, _, addr string) (net.Conn, error) {
 		dialed.Add(1)
 		if addr != "nowhere.invalid:2181" {
 			return nil, errors.New("unexpected address " + addr)
 		}
-		return new(net.Dialer).DialContext(ctx, network, z.Addr())
+		return testserver.DialZooKeeperPatiently(z.Addr())
 	}))
 	release(t, acquire(t, l, t.Name()))
 	require.EqualValues(t, 1, dialed.Load())
@@ -132,7 +133,7 @@ func TestAWaiterLearnsWhoTheNextHolderIs(t *testing.T) {
 	c, name := client(t, z.Addr()), t.Name()
 	first := acquire(t, open(t, one(z), fencelock.Holder("first")), name)
 	next := wants(t, c, open(t, one(z), fencelock.Holder("second")), name)
-	l := open(t, one(z), fencelock.TTL(6*time.Second)) // it asks every half second
+	l := open(t, one(z), fencelock.TTL(briefTTL)) // it asks every two seconds
 	last := wants(t, c, l, name)
 	sees := func(holder string) func() bool {
 		return func() bool {
@@ -218,9 +219,10 @@ func TestWaitersThatLeaveLeaveNothing(t *testing.T) {
 func TestADeletedNodeIsNoticedWithTheNextHeartbeat(t *testing.T) {
 	t.Parallel()
 	z := testserver.SharedZooKeeper(t)
-	l, c := open(t, one(z), fencelock.TTL(6*time.Second)), client(t, z.Addr())
+	l, c := open(t, one(z), noHeartbeats), client(t, z.Addr())
 	gone, kept := acquire(t, l, t.Name()), acquire(t, l, t.Name()+"/kept")
 	require.NoError(t, c.Delete(parent(gone.Name())+"/"+queue(t, c, gone.Name())[0], -1))
+	lease.RenewNow(gone, kept)
 	why := lost(t, gone)
 	require.Equal(t, fencelock.Deleted, why.Reason)
 	require.NoError(t, kept.Err())
@@ -235,7 +237,7 @@ func TestAWaiterWhoseNodeIsDeletedQueuesAgain(t *testing.T) {
 	z := testserver.SharedZooKeeper(t)
 	c, name := client(t, z.Addr()), t.Name()
 	lock := acquire(t, open(t, one(z)), name)
-	got := wants(t, c, open(t, one(z), fencelock.TTL(6*time.Second)), name)
+	got := wants(t, c, open(t, one(z), fencelock.TTL(briefTTL)), name)
 	old := queue(t, c, name)[1]
 	require.NoError(t, c.Delete(parent(name)+"/"+old, -1))
 	eventually(t, func() bool { q := queue(t, c, name); return len(q) == 2 && q[1] != old }, "the waiter has another node")

@@ -100,7 +100,7 @@ func (e *ZooKeepers) in(mode string) (found *ZooKeeper) {
 	e.tb.Helper()
 	ok := poll(startTime, func() bool {
 		for _, z := range e.Members {
-			if z.Alive() && z.Mode() == mode {
+			if z.Alive() && z.mode(pollTime) == mode {
 				found = z
 				return true
 			}

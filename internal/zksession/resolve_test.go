@@ -37,6 +37,9 @@ func TestAllAddressesOfANameAreTried(t *testing.T) {
 			if routes[addr] == nil {
 				routes[addr] = proxies[len(routes)]
 			}
+			if routes[addr] == proxies[3] { // another round through all addresses would outlast the session
+				return testserver.DialZooKeeperPatiently(routes[addr].Addr())
+			}
 			return new(net.Dialer).DialContext(ctx, network, routes[addr].Addr())
 		},
 	}), nil)

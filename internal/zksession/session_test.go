@@ -57,6 +57,9 @@ func openFaulty(t *testing.T, config Config, dial <-chan struct{}, onWrite func(
 	conns := 0
 	config.Dial = func(_ context.Context, network, addr string) (net.Conn, error) {
 		conns++
+		if conns == 1 { // or a stall would use up the second one
+			return testserver.DialZooKeeperPatiently(addr)
+		}
 		if conns == 2 {
 			<-dial
 		}
@@ -117,7 +120,7 @@ func TestAnExpiredSessionIsNotReplaced(t *testing.T) {
 	t.Parallel()
 	z := testserver.SharedZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
-	s := open(t, p.Addr(), 2*time.Second)
+	s := open(t, p.Addr(), 7*time.Second) // it must not expire in a stall before the first call
 	require.NoError(t, create(testlock.Long(t), s, "/"+t.Name()+"first"))
 	p.Freeze(testserver.Both)
 	created := make(chan error, 1)
@@ -146,7 +149,7 @@ func TestCloseDoesNotWaitForAServerThatHangs(t *testing.T) {
 	testlock.Eventually(t, func() bool { return len(s.slots) == maxCalls }, "calls are under way")
 	start := time.Now()
 	require.NoError(t, s.Close(testlock.Long(t)))
-	require.Less(t, time.Since(start), 10*time.Second)
+	require.Less(t, time.Since(start), 20*time.Second, "the library alone would wait for 40 s")
 	for range calls {
 		require.ErrorIs(t, <-errs, ErrEnded)
 	}
@@ -155,6 +158,9 @@ func TestCloseDoesNotWaitForAServerThatHangs(t *testing.T) {
 
 // Otherwise, its locks would stay taken until the timeout of the session.
 func TestASlowServerHearsOfTheClose(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	z := testserver.SharedZooKeeper(t)
 	p := testserver.NewProxy(t, z.Addr())
