@@ -83,7 +83,7 @@ func TestCheckFindsEndpointsOfTwoClusters(t *testing.T) {
 func TestCheckDoesNotRevokeTheLeaseOfTheLocker(t *testing.T) {
 	t.Parallel()
 	e, prefix := testserver.SharedEtcd(t), testserver.Prefix(t)
-	l, c := open(t, one(e), fencelock.Prefix(prefix), fencelock.TTL(10*time.Minute)), client(t, e.Addr())
+	l, c := openPatient(t, e, fencelock.Prefix(prefix), fencelock.TTL(10*time.Minute)), client(t, e.Addr())
 	leaseOfAJob := func() int64 {
 		defer release(t, acquire(t, l, "job"))
 		return keys(t, c, etcd.QueuePrefix(prefix+"job"))[0].Lease

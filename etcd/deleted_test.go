@@ -16,6 +16,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
@@ -49,8 +50,8 @@ func TestADeletedLockEndsEvenIfItsCleanUpFails(t *testing.T) {
 			var faults txnFaults
 			c := client(t, e.Addr())
 			l, err := etcd.New(configured(t, clientv3.Config{
-				Endpoints: one(e), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(faults.intercept)},
-			}), fencelock.TTL(6*time.Second))
+				Endpoints: one(e), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(faults.intercept), patient},
+			}), fencelock.TTL(time.Hour))
 			testlock.Open(t, l, err)
 			other := acquire(t, l, t.Name()+" other") // keeps the lease alive
 			faults.put.Store(repeated)
@@ -59,6 +60,7 @@ func TestADeletedLockEndsEvenIfItsCleanUpFails(t *testing.T) {
 			faults.del.Store(true)
 			_, err = c.Delete(long(t), etcd.QueuePrefix("fencelock/"+t.Name()), clientv3.WithPrefix())
 			require.NoError(t, err)
+			lease.RenewNow(lock)
 			require.Equal(t, fencelock.Deleted, lost(t, lock).Reason)
 			require.False(t, faults.del.Load(), "the clean-up has not failed")
 			if repeated {

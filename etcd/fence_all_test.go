@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -79,9 +78,14 @@ func TestAnAbandonedWriteDoesNotComeBackUnderAnyName(t *testing.T) {
 	for _, names := range [][2][]string{{{"a", "z"}, {"z"}}, {{"z"}, {"a", "z"}}, {{"a", "z"}, {"b", "z"}}} {
 		e, prefix := testserver.SharedEtcd(t), testserver.Prefix(t)
 		come, result := make(chan struct{}), make(chan *pb.TxnResponse, 1)
+		abandoned, abandon := context.WithCancel(long(t))
 		c := configured(t, clientv3.Config{Endpoints: one(e), DialOptions: []grpc.DialOption{delayedIf(func(txn *pb.TxnRequest) bool {
 			yours := txn.Success[0].GetRequestTxn()
-			return yours != nil && string(yours.Success[0].GetRequestPut().Value) == "abandoned"
+			late := yours != nil && string(yours.Success[0].GetRequestPut().Value) == "abandoned"
+			if late {
+				abandon()
+			}
+			return late
 		}, come, result)}})
 		put := func(ctx context.Context, f *etcd.Fence, names []string, value string) error {
 			_, err := f.TxnAll(ctx, names, slices.Repeat([]fencelock.Token{7}, len(names)), nil, []clientv3.Op{clientv3.OpPut(prefix+"data", value)}, nil)
@@ -90,9 +94,7 @@ func TestAnAbandonedWriteDoesNotComeBackUnderAnyName(t *testing.T) {
 		f, err := etcd.NewFence(c, fencelock.Prefix(prefix))
 		require.NoError(t, err)
 		require.NoError(t, put(long(t), f, names[0], "first"))
-		ctx, cancel := context.WithTimeout(long(t), 100*time.Millisecond)
-		require.ErrorIs(t, put(ctx, f, names[0], "abandoned"), context.DeadlineExceeded)
-		cancel()
+		require.ErrorIs(t, put(abandoned, f, names[0], "abandoned"), context.Canceled)
 		require.NoError(t, put(long(t), f, names[1], "later"))
 		close(come)
 		require.False(t, (<-result).Succeeded, names)

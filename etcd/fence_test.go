@@ -156,8 +156,16 @@ func TestAFenceWithOneOfItsKeysKeepsWhatThatKeySays(t *testing.T) {
 func TestAnAbandonedWriteDoesNotOverwriteALaterOne(t *testing.T) {
 	e, prefix := testserver.SharedEtcd(t), testserver.Prefix(t)
 	come, result := make(chan struct{}), make(chan *pb.TxnResponse, 1)
+	ctx, cancel := context.WithCancel(long(t))
+	defer cancel()
 	c, err := clientv3.New(clientv3.Config{Endpoints: one(e), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{
-		delayedIf(func(txn *pb.TxnRequest) bool { return string(txn.Success[0].GetRequestPut().GetValue()) == "abandoned" }, come, result),
+		delayedIf(func(txn *pb.TxnRequest) bool {
+			late := string(txn.Success[0].GetRequestPut().GetValue()) == "abandoned"
+			if late {
+				cancel()
+			}
+			return late
+		}, come, result),
 	}})
 	require.NoError(t, err)
 	defer c.Close()
@@ -167,9 +175,7 @@ func TestAnAbandonedWriteDoesNotOverwriteALaterOne(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, f.Put(long(t), "n", 7, prefix+"data", "first"))
 
-	ctx, cancel := context.WithTimeout(long(t), 100*time.Millisecond)
-	defer cancel()
-	require.ErrorIs(t, f.Put(ctx, "n", 7, prefix+"data", "abandoned"), context.DeadlineExceeded)
+	require.ErrorIs(t, f.Put(ctx, "n", 7, prefix+"data", "abandoned"), context.Canceled)
 	require.NoError(t, f.Put(long(t), "n", 7, prefix+"data", "later"))
 	close(come)
 	require.False(t, (<-result).Succeeded)

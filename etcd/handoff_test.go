@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,10 +25,10 @@ func TestAReleaseWakesOneWaiter(t *testing.T) {
 	const waiters = 20
 	e := testserver.StartEtcd(t)
 	c := client(t, e.Addr())
-	lock := acquire(t, open(t, one(e)), "n")
+	lock := acquire(t, openPatient(t, e, fencelock.TTL(time.Hour)), "n")
 	var all []<-chan testlock.Result
 	for range waiters {
-		all = append(all, wants(t, c, open(t, one(e)), "n"))
+		all = append(all, wants(t, c, openPatient(t, e, fencelock.TTL(time.Hour)), "n"))
 	}
 	eventually(t, func() bool { return watchers(t, e) >= 2*waiters }, "each has a watch, and one that keeps the stream open")
 	requests := func() int { return received(e, "Txn", "Range") }
@@ -115,6 +116,7 @@ func (w *waiterLog) taps() []grpc.DialOption {
 			s, err := open(ctx, desc, cc, method, opts...)
 			return &loggedStream{ClientStream: s, log: w}, err
 		}),
+		patient,
 	}
 }
 

@@ -76,7 +76,7 @@ func failingTxns(t *testing.T, next *atomic.Pointer[error], applied bool) *clien
 		return *failure
 	}
 	return configured(t, clientv3.Config{
-		Endpoints: one(testserver.SharedEtcd(t)), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(fail)},
+		Endpoints: one(testserver.SharedEtcd(t)), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(fail), patient},
 	})
 }
 
@@ -147,7 +147,7 @@ func besideALearner(t *testing.T, code codes.Code) *clientv3.Client {
 	}
 	return configured(t, clientv3.Config{
 		Endpoints:   one(testserver.SharedEtcd(t)),
-		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(stream)},
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(unary), patient, grpc.WithChainStreamInterceptor(stream)},
 	})
 }
 
@@ -164,8 +164,7 @@ func TestEveryRequestThatALearnerHasRefusedIsSentAgain(t *testing.T) {
 		lock := acquire(t, l, "n")
 		_, err := newLocker().TryAcquire(ctx, "n")
 		require.ErrorIs(t, err, fencelock.ErrHeld)
-		_, err = newLocker().Acquire(ctx, "n", fencelock.Wait(time.Second))
-		require.ErrorIs(t, err, fencelock.ErrHeld)
+		require.ErrorIs(t, testlock.FailToAcquire(t, newLocker(), "n", time.Second), fencelock.ErrHeld)
 
 		held, err := l.Status(ctx, "n")
 		require.NoError(t, err)

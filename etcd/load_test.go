@@ -18,6 +18,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
@@ -33,10 +34,11 @@ func (r *renewals) of(name string) fencelock.Option {
 	})
 }
 
-// wait returns after the next renewal, and fails the test if lock is lost first.
-func (r *renewals) wait(t *testing.T, lock fencelock.Lock) {
+// trigger renews lock, and fails the test if it is lost instead.
+func (r *renewals) trigger(t *testing.T, lock fencelock.Lock) {
 	t.Helper()
 	before := r.Load()
+	lease.RenewNow(lock)
 	require.Eventually(t, func() bool { return r.Load() > before || lock.Err() != nil }, time.Minute, 5*time.Millisecond)
 	require.NoError(t, lock.Err())
 }
@@ -62,7 +64,7 @@ func TestCallsInFlightAreBoundedAndRenewalsGoFirst(t *testing.T) {
 			}
 		}
 		return call(ctx, method, request, reply, cc, opts...)
-	}), fencelock.TTL(6*time.Second), renewed.of(name))
+	}), fencelock.TTL(time.Hour), renewed.of(name))
 	held, ctx := acquire(t, l, name), long(t)
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -74,7 +76,7 @@ func TestCallsInFlightAreBoundedAndRenewalsGoFirst(t *testing.T) {
 		})
 	}
 	eventually(t, func() bool { return inFlight.Load() >= bound }, "the server is overrun")
-	renewed.wait(t, held)
+	renewed.trigger(t, held)
 }
 
 // In a burst, the calls that wait for their turn take longer than the engine gives a release.
@@ -258,7 +260,7 @@ func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 		return l, renewed, func() { p.Delay(testserver.ToClient, ttl/10, 0) }
 	}
 	t.Run("FromTheStart", func(t *testing.T) {
-		l, _, slowDown := slow(t, 12*time.Second)
+		l, _, slowDown := slow(t, 18*time.Second)
 		slowDown()
 		release(t, acquire(t, l, t.Name()))
 	})
@@ -266,7 +268,7 @@ func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 		l, renewed, slowDown := slow(t, 22*time.Second)
 		lock := acquire(t, l, t.Name())
 		slowDown()
-		renewed.wait(t, lock)
+		renewed.trigger(t, lock)
 		release(t, lock)
 	})
 	t.Run("WithAWaiter", func(t *testing.T) {
@@ -281,7 +283,7 @@ func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {
 		got := wants(t, c, l, name)
 		release(t, lock)
 		lock = receive(t, got)
-		renewed.wait(t, lock)
+		renewed.trigger(t, lock)
 		release(t, lock)
 	})
 }

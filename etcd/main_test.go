@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"os"
 	"slices"
@@ -51,8 +52,12 @@ var (
 func dial(addrs []string) (*clientv3.Client, error) {
 	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second}
 	reconnect.Backoff.MaxDelay = 2 * time.Second
+	pingTimeout := 20 * time.Second
+	if len(addrs) > 1 { // there is another member to turn to
+		pingTimeout = 2 * time.Second
+	}
 	return clientv3.New(clientv3.Config{
-		Endpoints: addrs, DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 2 * time.Second, Logger: zap.NewNop(),
+		Endpoints: addrs, DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: pingTimeout, Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect)},
 	})
 }
@@ -81,6 +86,35 @@ func open(t testing.TB, addrs []string, opts ...fencelock.Option) *etcd.Locker {
 	t.Helper()
 	l, err := etcd.New(client(t, addrs...), opts...)
 	return testlock.Open(t, l, err)
+}
+
+// patient lets a request that is sent to the server wait for its reply. A Locker gives up after a
+// second, so in a stall it would repeat the request, leave a tombstone and replace its lease.
+// Interceptors that come before this one still see the Locker's context.
+var patient = grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, reply any,
+	cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+	defer cancel()
+	return call(ctx, method, request, reply, cc, opts...)
+})
+
+// openPatient is open for tests that count requests, or depend on a lease or a key staying the same.
+func openPatient(t *testing.T, e *testserver.Etcd, opts ...fencelock.Option) *etcd.Locker {
+	t.Helper()
+	return tapped(t, e, grpc.EmptyDialOption{}, opts...)
+}
+
+// briefTTL is for tests that wait for a timer of the Locker which lease.RenewNow cannot trigger. It
+// is the shortest TTL with which a lease and a release outlast a stall of four seconds.
+const briefTTL = 12 * time.Second
+
+// releaseIfInTime releases a lock whose TTL can run out in a stall.
+func releaseIfInTime(t *testing.T, lock fencelock.Lock) {
+	t.Helper()
+	if err := lock.Release(long(t)); !errors.Is(err, fencelock.ErrLost) && !errors.Is(err, context.DeadlineExceeded) {
+		require.NoError(t, err)
+	}
 }
 
 func one(e *testserver.Etcd) []string { return []string{e.Addr()} }

@@ -62,7 +62,7 @@ func TestAnAttemptThatFailsAfterItWasAppliedIsUndone(t *testing.T) {
 // The key of an earlier attempt has an earlier revision, so its token may have been used.
 func TestAnAttemptDoesNotAdoptAnotherOnesKey(t *testing.T) {
 	e := testserver.SharedEtcd(t)
-	l, c, name := open(t, one(e)), client(t, e.Addr()), t.Name()
+	l, c, name := openPatient(t, e), client(t, e.Addr()), t.Name()
 	kept := acquire(t, l, name+"/kept")
 	lock := acquire(t, l, name)
 	key := queue(t, c, name)[0]
@@ -87,7 +87,7 @@ func TestLocksAreRenewedAndReleasedOnAFullServer(t *testing.T) {
 	}
 	lostReply := status.Error(codes.Unavailable, "the reply is lost") // so the release needs a tombstone
 	renewed := new(renewals)
-	busy := tapped(t, e, appliedBut("a", lostReply), fencelock.TTL(6*time.Second), renewed.of("kept"))
+	busy := tapped(t, e, appliedBut("a", lostReply), fencelock.TTL(time.Hour), renewed.of("kept"))
 	l := tapped(t, e, appliedBut("b", lostReply))
 	kept, a, b := acquire(t, busy, "kept"), acquire(t, busy, "a"), acquire(t, l, "b")
 	alarm(pb.AlarmRequest_ACTIVATE)
@@ -98,7 +98,7 @@ func TestLocksAreRenewedAndReleasedOnAFullServer(t *testing.T) {
 	empty(t, c, "a")
 	_, err := l.Acquire(long(t), "b")
 	require.ErrorIs(t, err, rpctypes.ErrNoSpace)
-	renewed.wait(t, kept)
+	renewed.trigger(t, kept)
 
 	alarm(pb.AlarmRequest_DEACTIVATE)
 	release(t, a)

@@ -21,16 +21,14 @@ import (
 // has called since the last time.
 func recorder() (record grpc.DialOption, take func() []string) {
 	var mu sync.Mutex
-	var answered []string // a request that a busy machine gives up and repeats counts once
+	var answered []string
 	record = grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, request, answer any,
 		cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption,
 	) error {
 		err := call(ctx, method, request, answer, cc, opts...)
-		if ctx.Err() == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			answered = append(answered, method)
-		}
+		mu.Lock()
+		defer mu.Unlock()
+		answered = append(answered, method)
 		return err
 	})
 	return record, func() (methods []string) {
@@ -57,7 +55,7 @@ func TestALockOnANewNameTakesTwoRoundTrips(t *testing.T) {
 // Lock, read, write and release take as many requests as they would without a fence.
 func TestAFencedJobTakesFourRoundTrips(t *testing.T) {
 	record, take := recorder()
-	c := configured(t, clientv3.Config{Endpoints: one(testserver.SharedEtcd(t)), DialOptions: []grpc.DialOption{record}})
+	c := configured(t, clientv3.Config{Endpoints: one(testserver.SharedEtcd(t)), DialOptions: []grpc.DialOption{record, patient}})
 	prefix := testserver.Prefix(t)
 	l, err := etcd.New(c, fencelock.Prefix(prefix), fencelock.TTL(time.Hour))
 	testlock.Cycle(t, testlock.Open(t, l, err), "first") // gets the lease

@@ -64,11 +64,12 @@ func TestAWaiterKeepsItsPlaceWithoutAWatch(t *testing.T) {
 	e := testserver.SharedEtcd(t)
 	c, name := client(t, e.Addr()), t.Name()
 	streams := &watchStreams{wrap: func(_ int, s grpc.ClientStream) grpc.ClientStream { return silentWatch{s} }}
-	l := tapped(t, e, streams.tap(), fencelock.TTL(2*time.Second))
+	l := tapped(t, e, streams.tap(), fencelock.TTL(briefTTL))
 	lock := acquire(t, open(t, one(e)), name)
 	got := wants(t, c, l, name)
-	before := queue(t, c, name)
-	eventually(t, func() bool { return streams.count() >= 3 }, "it has waited for two streams, 2 seconds each")
+	before, queued := queue(t, c, name), time.Now()
+	require.Eventually(t, func() bool { return streams.count() >= 3 && time.Since(queued) > briefTTL+time.Second },
+		time.Minute, 5*time.Millisecond, "it has given up two streams, and has waited for longer than the TTL")
 	require.Equal(t, before, queue(t, c, name))
 	release(t, lock)
 	release(t, receive(t, got))
