@@ -64,7 +64,7 @@ func TestACartOnAFrozenShardBlocksNoLaterName(t *testing.T) {
 func TestACartWithMinReplicasDoesNotFillThePool(t *testing.T) {
 	t.Parallel()
 	pair := testserver.RedisPair(t)
-	client := dial(t, pair.Primary.Addr(), patient, func(o *goredis.Options) { o.PoolSize = 50 })
+	client := dial(t, pair.Primary.Addr(), func(o *goredis.Options) { o.PoolSize = 50 })
 	l, names := open(t, client, redis.MinReplicas(1, 10*time.Second), fencelock.TTL(time.Hour)), make([]string, 50)
 	for i := range names {
 		names[i] = fmt.Sprint(i)

@@ -195,7 +195,7 @@ func TestCheckLooksAtEachMaster(t *testing.T) {
 func TestCheckWarnsBehindSentinelAlsoIfNoReplicaIsConnected(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartDurableRedis(t)
-	o := goredis.FailoverOptions{MasterName: "main", SentinelAddrs: []string{testserver.RedisSentinel(t, s)}}
+	o := goredis.FailoverOptions{MasterName: "main", SentinelAddrs: []string{testserver.RedisSentinel(t, s)}, ReadTimeout: patience}
 	forCluster := o
 	for _, client := range []goredis.UniversalClient{goredis.NewFailoverClient(&o), goredis.NewFailoverClusterClient(&forCluster)} {
 		t.Cleanup(func() { _ = client.Close() })
@@ -253,7 +253,7 @@ func TestCheckDoesNotBlameTheLocksForAServerThatStalls(t *testing.T) {
 			t.Parallel()
 			s := testserver.StartDurableRedis(t)
 			p := testserver.NewRedisProxy(t, s.Addr())
-			l, held, resumed := open(t, dial(t, p.Addr())), p.Hold(inTrial), make(chan struct{})
+			l, held, resumed := open(t, dial(t, p.Addr(), defaultTimeouts)), p.Hold(inTrial), make(chan struct{})
 			go func() {
 				defer close(resumed)
 				<-held.Caught()

@@ -14,13 +14,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/redis"
 )
 
 func dialCluster(t testing.TB, c *testserver.Cluster) *goredis.ClusterClient {
 	t.Helper()
-	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: c.Addrs()})
+	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: c.Addrs(), ReadTimeout: patience, DialTimeout: patience})
 	t.Cleanup(func() { _ = client.Close() })
 	return client
 }
@@ -143,8 +144,38 @@ func TestCluster(t *testing.T) {
 		}
 	})
 
+	t.Run("a stuck node delays no request to another", func(t *testing.T) {
+		locker := open(t, dialCluster(t, c), fencelock.TTL(time.Hour), fencelock.Holder(""))
+		stuck := c.Node("fencelock/hung0")
+		var locks []fencelock.Lock
+		healthy := make(map[string]*testserver.Redis) // by key
+		for i := range 30 {
+			lock := acquire(t, locker, fmt.Sprint("hung", i))
+			locks = append(locks, lock)
+			if key := "fencelock/" + lock.Name(); c.Node(key) != stuck {
+				healthy[key] = c.Node(key)
+				healthy[key].Do("EXPIRE", key, "600")
+			}
+		}
+		require.NotEmpty(t, healthy)
+		stuck.Pause()
+		defer stuck.Resume()
+		lease.RenewNow(locks...)
+		for key, node := range healthy {
+			eventually(t, func() bool { return timeLeft(node, key) > 10*time.Minute }, key+" is renewed")
+		}
+		for i := range 30 {
+			if name := fmt.Sprint("fresh", i); c.Node("fencelock/"+name) != stuck {
+				cycle(t, locker, name)
+			}
+		}
+	})
+
 	// A node that hangs delays no locks on other nodes.
 	t.Run("stuck node", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("long: make test-long runs it")
+		}
 		l := open(t, dialCluster(t, c), fencelock.TTL(2*time.Second))
 		var locks []fencelock.Lock
 		for i := range 30 {
@@ -361,6 +392,9 @@ func TestSetUpOfAClusterWhoseSlotsMove(t *testing.T) {
 
 // go-redis reloads its slot map only every 10 s, or every minute since 9.22.
 func TestLocksSurviveAMasterThatHangs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
 	t.Parallel()
 	survive := func(t *testing.T, c *testserver.Cluster, readTimeout, ttl time.Duration, takeOver func(replica *testserver.Redis)) {
 		const key = "fencelock/n"
@@ -391,9 +425,6 @@ func TestLocksSurviveAMasterThatHangs(t *testing.T) {
 		})
 	})
 	t.Run("with the defaults", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("long: make test-long runs it")
-		}
 		t.Parallel()
 		survive(t, testserver.RedisCluster(t, "--cluster-node-timeout", "3000"), 0, 30*time.Second, func(*testserver.Redis) {})
 	})

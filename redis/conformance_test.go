@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -19,13 +20,13 @@ func TestConformance(t *testing.T) {
 	server := testserver.StartRedis(t)
 	broken := testserver.StartRedis(t)
 	broken.Do("ACL", "SETUSER", "default", "-@scripting")
-	runConformance(t, server, broken, func(t testing.TB, addr string) redis.Client { return dial(t, addr) })
+	runConformance(t, server, broken, func(_ testing.TB, client *goredis.Client) redis.Client { return client })
 }
 
-// runConformance runs the suite with the clients that connect returns.
-func runConformance(t *testing.T, server, broken *testserver.Redis, connect func(t testing.TB, addr string) redis.Client) {
-	open := func(t testing.TB, addr string, opts []fencelock.Option) locktest.Locker {
-		l, err := redis.New(connect(t, addr), opts...)
+// runConformance runs the suite with the clients that wrap returns.
+func runConformance(t *testing.T, server, broken *testserver.Redis, wrap func(testing.TB, *goredis.Client) redis.Client) {
+	open := func(t testing.TB, addr string, opts []fencelock.Option, set ...func(*goredis.Options)) locktest.Locker {
+		l, err := redis.New(wrap(t, dial(t, addr, set...)), opts...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +36,7 @@ func runConformance(t *testing.T, server, broken *testserver.Redis, connect func
 		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker { return open(t, server.Addr(), opts) },
 		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
 			p := testserver.NewProxy(t, server.Addr())
-			return open(t, p.Addr(), opts), testserver.Link{Proxy: p}
+			return open(t, p.Addr(), opts, defaultTimeouts), testserver.Link{Proxy: p}
 		},
 		Refused: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
 			p := testserver.NewProxy(t, server.Addr())

@@ -66,7 +66,7 @@ func TestAFormerPrimaryDoesNotCallAFreeLockHeld(t *testing.T) {
 			former, present := testserver.StartRedis(t), testserver.StartRedis(t)
 			c.block(t, former) // the release has reached only the present primary
 			address := testserver.NewProxy(t, former.Addr())
-			client := dial(t, address.Addr(), patient)
+			client := dial(t, address.Addr())
 			l := open(t, client)
 			fillPool(t, client, 3)
 			demote(t, former)
@@ -80,7 +80,7 @@ func TestAFormerPrimaryDoesNotCallAFreeLockHeld(t *testing.T) {
 			t.Parallel()
 			s := testserver.StartRedis(t)
 			c.block(t, s)
-			l := open(t, dial(t, s.Addr(), patient))
+			l := open(t, dial(t, s.Addr()))
 			requireReplicas(t, s)
 			defer s.Do("CONFIG", "SET", "min-replicas-to-write", "0") // lets the Locker clean up
 
@@ -103,7 +103,7 @@ func TestOtherRefusalsToWriteDoNotHideThatALockIsHeld(t *testing.T) {
 				t.Parallel()
 				s := testserver.StartRedis(t)
 				c.block(t, s)
-				l := open(t, dial(t, s.Addr(), patient), fencelock.TTL(time.Hour))
+				l := open(t, dial(t, s.Addr()), fencelock.TTL(time.Hour))
 				cycle(t, l, "loads the script", c.opts...)
 				s.Do(setUp...)
 

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/redis"
 )
@@ -37,15 +38,6 @@ func fillPool(t *testing.T, client *goredis.Client, n int) {
 	}
 }
 
-// requireRenewal waits until s has renewed a lock, and fails if this one is lost first.
-func requireRenewal(t *testing.T, s *testserver.Redis, lock fencelock.Lock) {
-	t.Helper()
-	expiry := func() any { return s.Do("PEXPIRETIME", "fencelock/"+lock.Name()) }
-	before := expiry()
-	eventually(t, func() bool { return lock.Err() != nil || expiry() != before }, "renewed or lost")
-	require.NoError(t, lock.Err())
-}
-
 func TestIdleConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
 	t.Parallel()
 	// start returns a client behind one address, and a function that moves the address on.
@@ -53,7 +45,7 @@ func TestIdleConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
 		t.Parallel()
 		pair := testserver.RedisPair(t)
 		address := testserver.NewProxy(t, pair.Primary.Addr())
-		client = dial(t, address.Addr(), patient, poolOf(100))
+		client = dial(t, address.Addr(), poolOf(100))
 		fillPool(t, client, rounds(40, 80))
 		return client, func() *testserver.Redis {
 			pair.Primary.FailOver(pair.Replica)
@@ -62,11 +54,8 @@ func TestIdleConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
 		}
 	}
 	t.Run("a renewal", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("waits for a third of the TTL")
-		}
 		client, failOver := start(t)
-		lock := acquire(t, open(t, client), "n", fencelock.TTL(15*time.Second))
+		lock := acquire(t, open(t, client, fencelock.Holder("")), "n", fencelock.TTL(time.Hour))
 		requireRenewal(t, failOver(), lock)
 		release(t, lock)
 	})
@@ -96,7 +85,7 @@ func TestAnAddressOfAReplicaFailsAfterOnePassThroughThePool(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := testserver.StartRedis(t)
-			client := dial(t, s.Addr(), patient, poolOf(idle), func(o *goredis.Options) { o.MinIdleConns = minIdle })
+			client := dial(t, s.Addr(), poolOf(idle), func(o *goredis.Options) { o.MinIdleConns = minIdle })
 			eventually(t, func() bool { return int(client.PoolStats().IdleConns) == minIdle }, "the pool is ready")
 			if minIdle == 0 {
 				fillPool(t, client, idle)
@@ -111,7 +100,7 @@ func TestAnAddressOfAReplicaFailsAfterOnePassThroughThePool(t *testing.T) {
 func TestACallThatEndsDuringThePassStillNamesReadOnly(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
-	client := dial(t, s.Addr(), patient, poolOf(200))
+	client := dial(t, s.Addr(), poolOf(200))
 	fillPool(t, client, 200)
 	demote(t, s)
 	ctx, cancel := context.WithCancel(long(t))
@@ -129,7 +118,7 @@ func TestAFormerPrimaryThatLacksALockDoesNotEndIt(t *testing.T) {
 	address := testserver.NewProxy(t, primary.Addr())
 	client := dial(t, address.Addr())
 	// The text of a holder would be stored by an early renewal.
-	lock := acquire(t, open(t, client, fencelock.Holder("")), "n", fencelock.TTL(6*time.Second))
+	lock := acquire(t, open(t, client, fencelock.Holder("")), "n", fencelock.TTL(time.Hour))
 
 	address.Retarget(former.Addr())
 	fillPool(t, client, 2)
@@ -137,6 +126,18 @@ func TestAFormerPrimaryThatLacksALockDoesNotEndIt(t *testing.T) {
 	requireRenewal(t, primary, lock)
 	require.Positive(t, former.Calls("EVAL"), "the renewal went there first")
 	release(t, lock)
+}
+
+// remembering is a Locker that shows the lock of WithLock to the test.
+type remembering struct {
+	fencelock.Locker
+	last fencelock.Lock
+}
+
+func (l *remembering) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	lock, err := l.Locker.Acquire(ctx, name, opts...)
+	l.last = lock
+	return lock, err
 }
 
 // If these answers needed a write, WithLock would see only a failed release, and return nil.
@@ -155,14 +156,16 @@ func TestAServerThatRefusesWritesStillReportsALoss(t *testing.T) {
 			t.Run(name+"/"+refusal.err, func(t *testing.T) {
 				t.Parallel()
 				s := testserver.StartRedis(t)
-				err := fencelock.WithLock(long(t), open(t, dial(t, s.Addr())), "n", func(ctx context.Context, _ fencelock.Token) error {
+				l := &remembering{Locker: open(t, dial(t, s.Addr()), fencelock.Holder(""))}
+				err := fencelock.WithLock(long(t), l, "n", func(ctx context.Context, _ fencelock.Token) error {
 					s.Do(c.loss...)
 					refusal.begin(t, s)
 					if c.atRenewal {
-						<-ctx.Done()
+						lease.RenewNow(l.last)
+						eventually(t, func() bool { return ctx.Err() != nil }, "the renewal ends the job")
 					}
 					return nil
-				}, fencelock.TTL(6*time.Second))
+				}, fencelock.TTL(time.Hour))
 				require.ErrorIs(t, err, fencelock.ErrLost)
 				var lost *fencelock.LostError
 				require.ErrorAs(t, err, &lost)

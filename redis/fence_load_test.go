@@ -115,7 +115,7 @@ func TestABurstOfWritesCostsLinearWork(t *testing.T) {
 				}
 				return next(ctx)
 			}))
-			f, ctx := newFence(t, client), long(t)
+			f, ctx := newFence(t, client), bulk(t)
 			var refused atomic.Int64
 			require.NoError(t, burst(writes, func(i int) error {
 				err := f.Set(ctx, "n", fencelock.Token(1+i%c.tokens), fmt.Sprint("data:", i), i)
@@ -134,7 +134,7 @@ func TestHooksGetTheContextOfEachCallOfAFence(t *testing.T) {
 	t.Parallel()
 	type tenantKey struct{}
 	s := testserver.StartRedis(t)
-	client := dial(t, s.Addr(), patient)
+	client := dial(t, s.Addr())
 	client.AddHook(around(func(ctx context.Context, cmds []goredis.Cmder, next func(context.Context) error) error {
 		tenant, _ := ctx.Value(tenantKey{}).(string)
 		for _, cmd := range cmds {
@@ -145,10 +145,10 @@ func TestHooksGetTheContextOfEachCallOfAFence(t *testing.T) {
 		}
 		return next(ctx)
 	}))
-	l, f, jobs := open(t, dial(t, s.Addr(), patient)), newFence(t, client), rounds(5, 50)
+	l, f, jobs := open(t, dial(t, s.Addr())), newFence(t, client), rounds(5, 50)
 	require.NoError(t, burst(32, func(i int) (err error) {
 		tenant := fmt.Sprint("tenant", i, ":")
-		ctx := context.WithValue(long(t), tenantKey{}, tenant)
+		ctx := context.WithValue(bulk(t), tenantKey{}, tenant)
 		for range jobs {
 			err = errors.Join(err, addTen(ctx, l, f, tenant+"account", "total"), f.Admit(ctx, "other", 1))
 		}
@@ -197,7 +197,7 @@ func TestEachReadOfAFenceHasItsOwnTimeout(t *testing.T) {
 func TestALaterHolderDoesNotWaitForTheWritesOfAnEarlierOne(t *testing.T) {
 	t.Parallel()
 	s, g := testserver.StartRedis(t), newGate(t)
-	f, ctx := newFence(t, dial(t, s.Addr(), patient, g.install, poolOf(100))), long(t)
+	f, ctx := newFence(t, dial(t, s.Addr(), g.install, poolOf(100))), long(t)
 	wait := burst(100, func(int) error { return f.Set(ctx, "n", 1, "data", gated) })
 	g.waitFor(t, 16)
 	requireUnsent(t, func(ctx context.Context) error { return f.Strict().Set(ctx, "n", 1, "unsent", 1) })
@@ -212,7 +212,7 @@ func TestALaterHolderDoesNotWaitForTheWritesOfAnEarlierOne(t *testing.T) {
 func TestACancelledCallCountsUntilTheClientHasReturned(t *testing.T) {
 	t.Parallel()
 	s, g := testserver.StartRedis(t), newGate(t)
-	f := newFence(t, dial(t, s.Addr(), patient, g.install, poolOf(2)))
+	f := newFence(t, dial(t, s.Addr(), g.install, poolOf(2)))
 	ctx, cancel := context.WithCancel(t.Context())
 	wait := burst(1, func(int) error { return f.Set(ctx, "n", 1, "data", gated) })
 	g.waitFor(t, 1)
@@ -249,17 +249,14 @@ func TestABurstLeavesConnectionsForTheLocker(t *testing.T) {
 			if c.wrapped {
 				client = struct{ redis.Client }{pooled}
 			}
-			l, f, ctx := open(t, client, fencelock.TTL(3*time.Second)), newFence(t, client), long(t)
+			l, f, ctx := open(t, client, fencelock.TTL(time.Hour), fencelock.Holder("")), newFence(t, client), long(t)
 			lock := acquire(t, l, name)
 			wait := burst(calls, func(i int) error {
 				return f.Set(ctx, fmt.Sprint(i%c.names), lock.Token(), fmt.Sprint("data:", i), gated)
 			})
 			g.waitFor(t, 1)
 			cycle(t, l, "another")
-			if !testing.Short() {
-				before := s.Calls("PEXPIRE")
-				eventually(t, func() bool { return s.Calls("PEXPIRE") > before }, "the lock is renewed")
-			}
+			requireRenewal(t, s, lock)
 			assert.Less(t, int(g.stopped.Load()), pooled.Options().PoolSize)
 			g.open()
 			require.NoError(t, wait())

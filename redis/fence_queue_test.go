@@ -169,7 +169,7 @@ func TestBusyFencesLeaveConnectionsForOthers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s, g, ctx := testserver.StartRedis(t), newGate(t), long(t)
-			var client goredis.UniversalClient = dial(t, s.Addr(), patient, g.install, poolOf(20),
+			var client goredis.UniversalClient = dial(t, s.Addr(), g.install, poolOf(20),
 				func(o *goredis.Options) { o.MaxActiveConns = c.maxActive })
 			if c.cluster {
 				client = goredis.NewClusterClient(&goredis.ClusterOptions{
@@ -180,7 +180,7 @@ func TestBusyFencesLeaveConnectionsForOthers(t *testing.T) {
 				})
 				t.Cleanup(func() { _ = client.Close() })
 			}
-			l := open(t, client, fencelock.TTL(3*time.Second))
+			l := open(t, client, fencelock.TTL(time.Hour), fencelock.Holder(""))
 			lock, fences := acquire(t, l, "held"), []*redis.Fence{newFence(t, client), newFence(t, client)}
 			wait := burst(100, func(i int) error {
 				return fences[i%c.fences].Set(ctx, fmt.Sprint(i), 1, fmt.Sprintf("{%d}:data", i), gated)
@@ -192,10 +192,7 @@ func TestBusyFencesLeaveConnectionsForOthers(t *testing.T) {
 			require.EqualValues(t, c.inFlight, g.stopped.Load())
 
 			require.NoError(t, client.Set(ctx, "own", 1, 0).Err())
-			if !testing.Short() {
-				before := s.Calls("PEXPIRE")
-				eventually(t, func() bool { return s.Calls("PEXPIRE") > before }, "the lock is renewed")
-			}
+			requireRenewal(t, s, lock)
 			release(t, lock)
 			g.open()
 			require.NoError(t, wait())

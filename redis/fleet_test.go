@@ -13,7 +13,7 @@ func TestFleet(t *testing.T) {
 	}
 	s := testserver.StartRedis(t)
 	testlock.Fleet{
-		Open:     func(t *testing.T) testlock.Member { return open(t, dial(t, s.Addr(), patient)) },
+		Open:     func(t *testing.T) testlock.Member { return open(t, dial(t, s.Addr())) },
 		Requests: func() int { return s.Calls("EVAL", "EVALSHA", "SUBSCRIBE") },
 		PerGrant: 50,
 	}.Run(t)

@@ -83,7 +83,7 @@ func TestNamesLeaveOneKeyForEachSlot(t *testing.T) {
 	}
 	t.Run("one server", func(t *testing.T) {
 		s := testserver.StartRedis(t)
-		lockAll(t, dial(t, s.Addr(), patient), s)
+		lockAll(t, dial(t, s.Addr()), s)
 	})
 	t.Run("a cluster", func(t *testing.T) {
 		c := testserver.RedisCluster(t)
@@ -243,7 +243,7 @@ func TestTheStateOutlastsARelease(t *testing.T) {
 	}
 
 	// The floor does not know this token.
-	lock := acquire(t, l, "ahead", fencelock.MinToken(fencelock.Token(serverMicros(t, s)+time.Second.Microseconds())))
+	lock := acquire(t, l, "ahead", fencelock.MinToken(fencelock.Token(serverMicros(t, s)+(20*time.Second).Microseconds())))
 	stepClock(t, s, 2*retention)
 	require.Equal(t, int64(0), s.Do("EXISTS", stateOf("fencelock/ahead")))
 	stepBack(t, s, 2*retention+time.Hour)

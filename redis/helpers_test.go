@@ -3,6 +3,7 @@ package redis_test
 import (
 	"context"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/redis"
@@ -38,7 +40,7 @@ func open(t testing.TB, client redis.Client, opts ...fencelock.Option) *redis.Lo
 // wants calls Acquire in the background and returns when it is in the server's queue.
 func wants(t testing.TB, s *testserver.Redis, l fencelock.Locker, name string, opts ...fencelock.Option) <-chan result {
 	t.Helper()
-	return testlock.Want(t, func() int { return queued(s, "fencelock/"+name) }, l, name, opts...)
+	return testlock.Want(t, func() int { return waiting(s, "fencelock/"+name) }, l, name, opts...)
 }
 
 type result = testlock.Result
@@ -48,6 +50,16 @@ func stateOf(key string) string { return "fencelock/{" + key + "}:state:fenceloc
 func queueOf(key string) string { return "fencelock/{" + key + "}:queue:fencelock" }
 
 func queued(s *testserver.Redis, key string) int { return int(s.Do("LLEN", queueOf(key)).(int64)) }
+
+// waiting counts the attempts in the queue. One whose subscription was slow has two entries.
+func waiting(s *testserver.Redis, key string) int {
+	attempts := make(map[string]bool)
+	for _, entry := range s.Do("LRANGE", queueOf(key), "0", "-1").([]any) {
+		attempt, _, _ := strings.Cut(entry.(string), " ")
+		attempts[attempt] = true
+	}
+	return len(attempts)
+}
 
 func counter(t testing.TB, s *testserver.Redis, key string) int64 {
 	t.Helper()
@@ -76,6 +88,13 @@ func stepClock(t testing.TB, s *testserver.Redis, d time.Duration) {
 	eventually(t, func() bool { return serverMicros(t, s) >= expected }, "the server's clock moves")
 }
 
+// bulk is long for a ctx that hundreds of calls share, so that several stalls may fall into it.
+func bulk(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
 // rounds returns how often a test repeats its steps.
 func rounds(short, full int) int {
 	if testing.Short() {
@@ -101,5 +120,23 @@ func sluggish(ctx context.Context, _ []goredis.Cmder, next func(context.Context)
 	return next(ctx)
 }
 
-// patient lets a client wait for a busy machine, instead of sending a request again.
-func patient(o *goredis.Options) { o.ReadTimeout = 30 * time.Second }
+// patience is the timeout of our clients. With the 3 s of go-redis, a stall would make them send a
+// request again, which changes what the tests count.
+const patience = 30 * time.Second
+
+func patient(o *goredis.Options) { o.ReadTimeout, o.DialTimeout = patience, patience }
+
+// defaultTimeouts undoes patient, for tests in which the client has to give up by itself.
+func defaultTimeouts(o *goredis.Options) { o.ReadTimeout, o.DialTimeout = 0, 0 }
+
+// requireRenewal triggers one renewal of a lock, and waits until s has run it. The lock needs a TTL
+// of an hour. It must have no Holder, or an early renewal may be under way.
+func requireRenewal(t *testing.T, s *testserver.Redis, lock fencelock.Lock) {
+	t.Helper()
+	const left = 30 * time.Minute
+	key := "fencelock/" + lock.Name()
+	s.Do("PEXPIRE", key, strconv.FormatInt(left.Milliseconds(), 10))
+	lease.RenewNow(lock)
+	eventually(t, func() bool { return lock.Err() != nil || timeLeft(s, key) > left }, "renewed or lost")
+	require.NoError(t, lock.Err())
+}

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -19,8 +18,7 @@ func TestAWaiterListensAsSoonAsItCan(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	s.Do("ACL", "SETUSER", "default", "resetchannels")
-	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
-	defer client.Close()
+	client := patientClient(t, s)
 	holder, err := New(client)
 	testlock.Open(t, holder, err)
 	l, err := New(client)
@@ -51,8 +49,7 @@ func TestAWaiterListensAsSoonAsItCan(t *testing.T) {
 func TestWaitersAskAgainAfterANewSubscription(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
-	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
-	defer client.Close()
+	client := patientClient(t, s)
 	l, err := New(client)
 	testlock.Open(t, l, err)
 	b := l.driver.inbox

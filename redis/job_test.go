@@ -40,7 +40,7 @@ func TestConcurrentFencedJobsLoseNoUpdate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			client, jobs := connect(t)(t), rounds(20, 100)
-			l, f, ctx := open(t, client), newFence(t, client), long(t)
+			l, f, ctx := open(t, client), newFence(t, client), bulk(t)
 			var all sync.WaitGroup
 			for g := range 32 {
 				all.Go(func() {
@@ -69,7 +69,7 @@ func TestAKeyIsMissingOnlyIfTheServerSaysSo(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	sentinel := testserver.RedisSentinel(t, s)
-	asker := goredis.NewSentinelClient(&goredis.Options{Addr: sentinel})
+	asker := goredis.NewSentinelClient(&goredis.Options{Addr: sentinel, ReadTimeout: patience})
 	t.Cleanup(func() { _ = asker.Close() })
 	s.Do("SET", "total", "1000")
 

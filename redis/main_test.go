@@ -19,7 +19,7 @@ const addrEnv = "FENCELOCK_REDIS_TEST_ADDR"
 
 func TestMain(m *testing.M) {
 	locktest.Work(func(opts ...fencelock.Option) (locktest.Locker, error) {
-		return redis.New(goredis.NewClient(&goredis.Options{Addr: os.Getenv(addrEnv)}), opts...)
+		return redis.New(goredis.NewClient(&goredis.Options{Addr: os.Getenv(addrEnv), ReadTimeout: patience}), opts...)
 	})
 	registerWorkers()
 	// Most tests only wait for their servers, so more than one for each processor can run. The
@@ -38,10 +38,11 @@ func TestMain(m *testing.M) {
 	)
 }
 
-// dial returns a client that ends with the test.
+// dial returns a patient client that ends with the test.
 func dial(t testing.TB, addr string, set ...func(*goredis.Options)) *goredis.Client {
 	t.Helper()
 	o := &goredis.Options{Addr: addr}
+	patient(o)
 	for _, f := range set {
 		f(o)
 	}

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -126,8 +125,7 @@ func TestMigrateFailsIfTheServerIsReplaced(t *testing.T) {
 func TestMigrateInACluster(t *testing.T) {
 	t.Parallel()
 	cluster := testserver.RedisCluster(t)
-	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: cluster.Addrs()})
-	t.Cleanup(func() { client.Close() })
+	client := dialCluster(t, cluster)
 	const old = "{o1}:fencelock-fence:{app}/"
 	cluster.Node(old).Do("HSET", old, "claimed", "7")
 	prefix := fencelock.Prefix("{app}/")

@@ -5,6 +5,7 @@ package redis_test
 import (
 	"testing"
 
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -17,8 +18,8 @@ func TestConformanceWithAutoPipeline(t *testing.T) {
 	server := testserver.StartRedis(t)
 	broken := testserver.StartRedis(t)
 	broken.Do("ACL", "SETUSER", "default", "-@scripting")
-	runConformance(t, server, broken, func(t testing.TB, addr string) redis.Client {
-		client, err := dial(t, addr).AutoPipeline()
+	runConformance(t, server, broken, func(t testing.TB, plain *goredis.Client) redis.Client {
+		client, err := plain.AutoPipeline()
 		require.NoError(t, err)
 		return client
 	})

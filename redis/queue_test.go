@@ -103,6 +103,7 @@ func TestShortWaitsNeedNoSubscription(t *testing.T) {
 	// A busy machine may not answer in time. Each try has a new Locker, because the old one soon gives up subscribing.
 	for i := 0; ; i++ {
 		require.Less(t, i, 5, "the server never answers within the wait")
+		s.Do("PING") // so that one stall of the server costs one try
 		l := open(t, split{dial(t, s.Addr()), dial(t, p.Addr())})
 		_, err := l.Acquire(long(t), "taken", fencelock.Wait(300*time.Millisecond))
 		if unanswered(err) {
@@ -129,7 +130,7 @@ func TestDeadWaitersAreSkippedAtOnce(t *testing.T) {
 	var dead []*testserver.Worker
 	for i := range 3 {
 		dead = append(dead, testserver.StartWorker(t, "hold", s.Addr(), "n", "30s"))
-		eventually(t, func() bool { return queued(s, "fencelock/n") == i+1 }, "the waiter queues")
+		eventually(t, func() bool { return waiting(s, "fencelock/n") == i+1 }, "the waiter queues")
 	}
 	got := wants(t, s, open(t, dial(t, s.Addr())), "n")
 	for _, w := range dead {
@@ -174,11 +175,14 @@ func TestStoppedWaiterCostsItsTTL(t *testing.T) {
 func TestACrashedHolderCostsItsTTL(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
-	w := testserver.StartWorker(t, "hold", s.Addr(), "n", "2s")
+	w := testserver.StartWorker(t, "hold", s.Addr(), "n", "30s")
 	w.Line()
 	first := wants(t, s, open(t, dial(t, s.Addr())), "n")
 	second := wants(t, s, open(t, dial(t, s.Addr())), "n")
 	w.Kill()
+	require.Empty(t, first, "the TTL is not over")
+	require.Empty(t, second, "the TTL is not over")
+	stepClock(t, s, 31*time.Second)
 	start := time.Now()
 	for range 2 {
 		var r result
@@ -192,30 +196,31 @@ func TestACrashedHolderCostsItsTTL(t *testing.T) {
 		require.Empty(t, second, "two holders")
 		release(t, r.Lock)
 	}
-	require.Less(t, time.Since(start), 10*time.Second)
+	require.Less(t, time.Since(start), 20*time.Second)
 }
 
 // The holder and five processes behind it are stopped. The next process waits for one TTL, not for six.
 func TestFrozenProcessesCostOneTTLTogether(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
-	const ttl = 2 * time.Second
+	const ttl = 30 * time.Second
 	var frozen []*testserver.Worker
 	for i := range 6 {
 		frozen = append(frozen, testserver.StartWorker(t, "hold", s.Addr(), "n", ttl.String()))
 		if i == 0 {
 			frozen[0].Line()
 		}
-		eventually(t, func() bool { return queued(s, "fencelock/n") == i }, "the others queue")
+		eventually(t, func() bool { return waiting(s, "fencelock/n") == i }, "the others queue")
 	}
 	got := wants(t, s, open(t, dial(t, s.Addr())), "n")
 	for _, w := range frozen {
 		w.Pause()
 	}
+	stepClock(t, s, ttl+time.Second)
 	start := time.Now()
 	lock := receive(t, got)
 	t.Logf("after %v", time.Since(start))
-	require.Less(t, time.Since(start), 5*ttl)
+	require.Less(t, time.Since(start), ttl/2)
 	release(t, lock)
 }
 
@@ -288,13 +293,16 @@ func TestAWaiterRemembersThatACopyMayArrive(t *testing.T) {
 	p := testserver.NewProxy(t, s.Addr())
 	acquire(t, open(t, dial(t, s.Addr())), "n")
 	p.Delay(testserver.ToClient, 50*time.Millisecond, 0)
-	l := open(t, split{dial(t, p.Addr()), dial(t, s.Addr())}, fencelock.TTL(time.Second))
+	l := open(t, split{dial(t, p.Addr()), dial(t, s.Addr())})
 	got := wants(t, s, l, "n")
 	entry := s.Do("LINDEX", queueOf("fencelock/n"), "0").(string)
 	before := s.Calls("EVALSHA", "EVAL")
+	wake := func() { s.Do("PUBLISH", strings.Fields(entry)[5], entry[:32]) } // instead of waiting for its poll
+	wake()
 	eventually(t, func() bool { return s.Calls("EVALSHA", "EVAL") > before }, "it asks again, so the slow reply has arrived")
 	p.Delay(testserver.ToClient, 0, 0)
 	s.Do("SET", "fencelock/n", "somebody") // who knows no queue
+	wake()
 	note := strings.Replace(stateOf("fencelock/n"), "state", entry[:32], 1)
 	eventually(t, func() bool { return s.Do("EXISTS", note) == int64(1) }, "the attempt is cancelled")
 	s.Do("DEL", "fencelock/n")
@@ -327,7 +335,7 @@ func TestPollsKeepThePlace(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	lock := acquire(t, open(t, dial(t, s.Addr())), "n")
-	got := wants(t, s, open(t, dial(t, s.Addr())), "n", fencelock.TTL(1500*time.Millisecond))
+	got := wants(t, s, open(t, dial(t, s.Addr())), "n")
 	polled := func() {
 		t.Helper()
 		before := s.Calls("EVALSHA")
@@ -349,6 +357,7 @@ func TestOneSubscriptionWhileSomebodyWaits(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	channels := func() int { return len(s.Do("PUBSUB", "CHANNELS").([]any)) }
+	// The Locker's TTL only sets how soon it is idle. The locks have their own.
 	holder, l := open(t, dial(t, s.Addr())), open(t, dial(t, s.Addr()), fencelock.TTL(time.Second))
 	for range 2 {
 		var locks []fencelock.Lock
@@ -359,7 +368,7 @@ func TestOneSubscriptionWhileSomebodyWaits(t *testing.T) {
 		}
 		require.Zero(t, channels())
 		for i := range 10 {
-			waiters = append(waiters, wants(t, s, l, fmt.Sprint(i)))
+			waiters = append(waiters, wants(t, s, l, fmt.Sprint(i), fencelock.TTL(time.Hour)))
 		}
 		require.Equal(t, 1, channels())
 		for i, lock := range locks {
@@ -584,6 +593,7 @@ func TestProcessesKeepTheirPlaceWithoutPubSub(t *testing.T) {
 	}
 	for _, got := range waiters {
 		release(t, lock)
+		s.Do("EXPIRE", "fencelock/n", "30") // the reservation lasts for a second, which a stall would use up
 		lock = receive(t, got)
 	}
 	release(t, lock)

@@ -2,7 +2,9 @@ package redis_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -34,12 +36,18 @@ func TestAWriterGetsItsTurnSoonAfterAFailedSubscription(t *testing.T) {
 func TestAFrozenWriterDoesNotKeepReadersOut(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
-	readers := open(t, dial(t, s.Addr()))
+	readers := open(t, dial(t, s.Addr()), fencelock.TTL(time.Hour))
 	first := acquire(t, readers, "n", fencelock.Shared())
-	writer := testserver.StartWorker(t, "hold", s.Addr(), "n", "2s")
-	eventually(t, func() bool { return queued(s, "fencelock/n") == 1 }, "the writer queues")
+	writer := testserver.StartWorker(t, "hold", s.Addr(), "n", "20s")
+	eventually(t, func() bool {
+		entry, _ := s.Do("LINDEX", queueOf("fencelock/n"), "-1").(string)
+		return strings.Contains(entry, " listen ")
+	}, "the writer queues")
 	writer.Pause()
-	release(t, acquire(t, readers, "n", fencelock.Shared()))
+	_, err := readers.TryAcquire(long(t), "n", fencelock.Shared())
+	require.ErrorIs(t, err, fencelock.ErrHeld, "its TTL is not over")
+	stepClock(t, s, 21*time.Second)
+	release(t, try(t, readers, "n", fencelock.Shared()))
 
 	writer.Resume()
 	release(t, first)

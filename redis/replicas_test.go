@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -27,7 +28,7 @@ func TestMinReplicas(t *testing.T) {
 	t.Parallel()
 	pair := testserver.RedisPair(t)
 	s := pair.Primary
-	opts := []fencelock.Option{redis.MinReplicas(1, 2*time.Second), fencelock.Holder("")} // else the name is added after 100 ms
+	opts := []fencelock.Option{redis.MinReplicas(1, patience-time.Second), fencelock.Holder("")} // else the name is added after 100 ms
 	l, other := open(t, dial(t, s.Addr()), opts...), open(t, dial(t, s.Addr()), opts...)
 	lock := acquire(t, l, "n")
 	require.Equal(t, s.Do("GET", "fencelock/n"), pair.Replica.Do("GET", "fencelock/n"), "the replica has it when Acquire returns")
@@ -42,9 +43,19 @@ func TestMinReplicas(t *testing.T) {
 	third := wants(t, s, l, "n")
 	pair.Link.Cut()
 	release(t, next)
+	eventually(t, func() bool { timeOutWaits(s); return len(third) > 0 }, "the WAIT ends")
 	r := <-third
 	require.ErrorIs(t, r.Err, redis.ErrReplicas)
 	eventually(t, func() bool { return s.Do("GET", "fencelock/n") == nil }, "it is released")
+}
+
+// timeOutWaits ends each WAIT as its timeout would.
+func timeOutWaits(s *testserver.Redis) {
+	for _, client := range s.Clients() {
+		if strings.Contains(client, " cmd=wait ") {
+			s.Do("CLIENT", "UNBLOCK", strings.TrimPrefix(strings.Fields(client)[0], "id="), "TIMEOUT")
+		}
+	}
 }
 
 func TestRefusedWaitReleases(t *testing.T) {

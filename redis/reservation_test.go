@@ -17,9 +17,9 @@ const portedTTL = 15 * time.Minute
 // stoppedWaiter queues a process for the lock n, and stops it. It stays subscribed.
 func stoppedWaiter(t *testing.T, s *testserver.Redis) *testserver.Worker {
 	t.Helper()
-	before := queued(s, "fencelock/n")
+	before := waiting(s, "fencelock/n")
 	w := testserver.StartWorker(t, "hold", s.Addr(), "n", portedTTL.String())
-	eventually(t, func() bool { return queued(s, "fencelock/n") == before+1 }, "the waiter queues")
+	eventually(t, func() bool { return waiting(s, "fencelock/n") == before+1 }, "the waiter queues")
 	w.Pause()
 	return w
 }
@@ -99,7 +99,7 @@ func TestALiveWaiterTurnsItsReservationIntoTheWholeTTL(t *testing.T) {
 			s := testserver.StartRedis(t)
 			commands, messages := testserver.NewProxy(t, s.Addr()), testserver.NewProxy(t, s.Addr())
 			// Without a holder's text there is no early renewal, which would hide a short expiry.
-			waiter := open(t, split{dial(t, commands.Addr(), patient), dial(t, messages.Addr(), patient)},
+			waiter := open(t, split{dial(t, commands.Addr()), dial(t, messages.Addr())},
 				fencelock.TTL(portedTTL), fencelock.Holder(""))
 			lock := acquire(t, open(t, dial(t, s.Addr())), "n")
 			got := wants(t, s, waiter, "n")

@@ -61,8 +61,7 @@ func TestAReleaseOnADemotedPrimaryIsRepeated(t *testing.T) {
 func TestACopiedProcessGetsNoReplyOfTheOriginal(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
-	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
-	defer client.Close()
+	client := patientClient(t, s)
 	original, err := NewFence(client)
 	require.NoError(t, err)
 	duplicate := *original

@@ -16,7 +16,7 @@ func TestReadersSeeAWriterWhoseClientReadsFromReplicas(t *testing.T) {
 	pair := testserver.RedisPair(t)
 	pair.WaitSynced()
 	sentinel := testserver.RedisSentinel(t, pair.Primary)
-	asker := goredis.NewSentinelClient(&goredis.Options{Addr: sentinel})
+	asker := goredis.NewSentinelClient(&goredis.Options{Addr: sentinel, ReadTimeout: patience})
 	t.Cleanup(func() { _ = asker.Close() })
 	eventually(t, func() bool {
 		replicas := asker.Replicas(t.Context(), "main").Val()
@@ -24,7 +24,7 @@ func TestReadersSeeAWriterWhoseClientReadsFromReplicas(t *testing.T) {
 	}, "the sentinel knows the replica")
 
 	client := goredis.NewFailoverClusterClient(&goredis.FailoverOptions{
-		MasterName: "main", SentinelAddrs: []string{sentinel}, RouteRandomly: true,
+		MasterName: "main", SentinelAddrs: []string{sentinel}, RouteRandomly: true, ReadTimeout: patience,
 	})
 	t.Cleanup(func() {
 		// The oldest go-redis closes its connection to the sentinel only after a question has failed.

@@ -19,11 +19,16 @@ import (
 // startDriver returns a driver without an engine, so that a test can send calls late or twice.
 func startDriver(t *testing.T) (*driver, *testserver.Redis) {
 	s := testserver.StartRedis(t)
-	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
-	t.Cleanup(func() { client.Close() })
-	l, err := New(client)
+	l, err := New(patientClient(t, s))
 	testlock.Open(t, l, err)
 	return l.driver, s
+}
+
+// patientClient returns a client that repeats no request during a stall. It ends with the test.
+func patientClient(t *testing.T, s *testserver.Redis) *goredis.Client {
+	client := goredis.NewClient(&goredis.Options{Addr: s.Addr(), ReadTimeout: 30 * time.Second, DialTimeout: 30 * time.Second})
+	t.Cleanup(func() { _ = client.Close() })
+	return client
 }
 
 // attempt returns a request for the lock n. id is a digit.
@@ -119,11 +124,21 @@ func TestALockThatTheLastShareLeavesBehindIsFreeAfterASecond(t *testing.T) {
 	g := mustTry(t, d, r)
 	s.Do("RPUSH", d.ownKey(r.Key, queueKey), "somebody")
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.ownKey(r.Key, sharesKey), d.cancelledKey(r)}
-	for range 2 { // the reply to the first call is lost
-		require.Equal(t, "last", d.node.Run(ctx, releaseShareScript.Call(keys, shareOf(r), "1000")).Value)
-	}
-	_, err := d.Try(ctx, attempt("2", false))
+	// A stall would use up the second. So one transaction reads the expiry, and puts it off.
+	tx := patientClient(t, s).TxPipeline()
+	first := tx.Eval(ctx, releaseShareLua, keys, shareOf(r), "1000")
+	again := tx.Eval(ctx, releaseShareLua, keys, shareOf(r), "1000") // the reply to the first call is lost
+	left := tx.PTTL(ctx, r.Key)
+	tx.Expire(ctx, r.Key, time.Hour)
+	_, err := tx.Exec(ctx)
+	require.NoError(t, err)
+	require.Equal(t, []any{"last", "last"}, []any{first.Val(), again.Val()})
+	require.Positive(t, left.Val())
+	require.LessOrEqual(t, left.Val(), time.Second)
+
+	_, err = d.Try(ctx, attempt("2", false))
 	require.ErrorIs(t, err, fencelock.ErrHeld)
+	s.Do("PEXPIRE", r.Key, "1")
 	testlock.Eventually(t, func() bool { return s.Do("GET", r.Key) == nil }, "it is free")
 	require.Greater(t, mustTry(t, d, attempt("3", false)).First, g.First)
 }
@@ -228,6 +243,7 @@ func TestAWriterThatDoesNotAskLosesItsTurn(t *testing.T) {
 		d.inbox.remove(writer.Attempt)
 		require.NoError(t, d.Idle(ctx))
 	}()
+	d.inbox.failing = true // so that the subscription gets the longer timeout
 	d.inbox.mode(0)
 	<-messages // it has subscribed
 	asks := func(want string) {

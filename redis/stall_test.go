@@ -18,8 +18,8 @@ func TestAStallDuringAReleaseIsNoLoss(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	p := testserver.NewProxy(t, s.Addr())
-	l := open(t, dial(t, p.Addr(), patient), fencelock.TTL(time.Minute), fencelock.Holder(""))
-	other := open(t, dial(t, s.Addr(), patient))
+	l := open(t, dial(t, p.Addr()), fencelock.TTL(time.Minute), fencelock.Holder(""))
+	other := open(t, dial(t, s.Addr()))
 	cycle(t, l, "loads the script for MinHold", fencelock.MinHold(time.Hour))
 	for _, opts := range [][]fencelock.Option{nil, {fencelock.MinHold(30 * time.Millisecond)}} {
 		cycle(t, l, "n")

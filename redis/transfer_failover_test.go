@@ -24,7 +24,7 @@ func TestATransferAcrossAFailoverKeepsTheSum(t *testing.T) {
 			pair.Promote() // the replica misses all that follows, and no client knows it yet
 
 			address := testserver.NewRedisProxy(t, pair.Primary.Addr())
-			locker, fence := open(t, dial(t, pair.Primary.Addr())), newFence(t, dial(t, address.Addr(), patient))
+			locker, fence := open(t, dial(t, pair.Primary.Addr())), newFence(t, dial(t, address.Addr()))
 			require.NoError(t, transfer(ctx, locker, fence, z, lostTo, 50))
 
 			write := address.Hold(func(args []string) bool { // the only request with both accounts

@@ -18,7 +18,7 @@ func registerWorkers() {
 	// hold acquires the name args[1] on the server args[0] with the TTL args[2],
 	// says so and holds it until its input ends.
 	testserver.RegisterWorker("hold", func(args []string, in io.Reader, out io.Writer) error {
-		client := goredis.NewClient(&goredis.Options{Addr: args[0]})
+		client := goredis.NewClient(&goredis.Options{Addr: args[0], ReadTimeout: patience})
 		defer client.Close()
 		ttl, err := time.ParseDuration(args[2])
 		if err != nil {
