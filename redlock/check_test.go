@@ -38,11 +38,11 @@ func (e ensemble) asDocumentedUser(t *testing.T, more ...string) *Locker {
 	var nodes []redis.UniversalClient
 	for _, s := range e {
 		s.Do(append(documentedUser(t), more...)...)
-		c := redis.NewClient(&redis.Options{Addr: s.Addr(), Username: "locks", Password: "PASSWORD"})
+		c := redis.NewClient(&redis.Options{Addr: s.Addr(), Username: "locks", Password: "PASSWORD", ReadTimeout: patience})
 		t.Cleanup(func() { _ = c.Close() })
 		nodes = append(nodes, c)
 	}
-	return open(t, nodes, NodeTimeout(generous))
+	return open(t, nodes)
 }
 
 func TestCheckPassesOnTheSetUpOfThePage(t *testing.T) {
@@ -66,7 +66,7 @@ func TestCheckNamesTheNodeThatIsSetUpWronglyAndItsFixLasts(t *testing.T) {
 	nodes := clients(t, e.addrs()...)
 	nodes[0] = redis.NewClient(&redis.Options{Addr: e[0].Addr(), ReadTimeout: -1})
 	t.Cleanup(func() { _ = nodes[0].Close() })
-	l := open(t, nodes, NodeTimeout(generous))
+	l := open(t, nodes)
 	findings := checkFinds(t, l, "warning eviction", "warning timeouts", "warning persistence", "warning failover")
 	for id, i := range map[string]int{"eviction": 0, "timeouts": 0, "persistence": 1, "failover": 2} {
 		findings.Require(t, id, fencelock.LevelWarning, id+": "+l.driver.nodes[i].String()+": ")
@@ -74,7 +74,7 @@ func TestCheckNamesTheNodeThatIsSetUpWronglyAndItsFixLasts(t *testing.T) {
 	// A node's counters have a TTL, so the volatile policies evict them, too.
 	e[0].Follow(findings.Require(t, "eviction", fencelock.LevelWarning, "forgets locks and tokens").Fix)
 	e[1].Follow(findings.Require(t, "persistence", fencelock.LevelWarning).Fix)
-	checkFinds(t, dial(t, e.addrs(), NodeTimeout(generous)), "warning failover")
+	checkFinds(t, dial(t, e.addrs()), "warning failover")
 }
 
 func TestCheckFindsNodesThatRefuseLocks(t *testing.T) {
@@ -133,10 +133,10 @@ func TestCheckGivesOneFindingForAWrongPassword(t *testing.T) {
 	t.Parallel()
 	e := startDurable(t)
 	e[0].Do("CONFIG", "SET", "requirepass", "other")
-	checkFinds(t, dial(t, e.addrs(), NodeTimeout(generous)), "warning members").Require(t, "members", fencelock.LevelWarning, e[0].Addr(), "NOAUTH")
+	checkFinds(t, dial(t, e.addrs()), "warning members").Require(t, "members", fencelock.LevelWarning, e[0].Addr(), "NOAUTH")
 	e[1].Do("CONFIG", "SET", "requirepass", "other")
 	e[2].Do("CONFIG", "SET", "requirepass", "other")
-	require.Len(t, checkFinds(t, dial(t, e.addrs(), NodeTimeout(generous)), "failure trial"), 1)
+	require.Len(t, checkFinds(t, dial(t, e.addrs()), "failure trial"), 1)
 }
 
 func TestCheckWritesNothingOnAReplica(t *testing.T) {
@@ -170,7 +170,7 @@ func TestCheckFindsThatWaitersAreNotWoken(t *testing.T) {
 func TestCheckNeedsAMajority(t *testing.T) {
 	t.Parallel()
 	e := startDurable(t)
-	l := dial(t, e.addrs(), NodeTimeout(generous))
+	l := dial(t, e.addrs())
 	e[0].Kill()
 	findings := checkFinds(t, l, "warning members")
 	findings.Require(t, "members", fencelock.LevelWarning, e[0].Addr(), "cannot be reached")
@@ -191,7 +191,7 @@ func TestCheckFindsANodeThatIsGivenTwice(t *testing.T) {
 	twice, other := testserver.StartDurableRedis(t), testserver.StartDurableRedis(t)
 	addrs := []string{twice.Addr(), other.Addr(), testserver.NewProxy(t, twice.Addr()).Addr()}
 	twice.Kill()
-	l := dial(t, addrs, NodeTimeout(generous))
+	l := dial(t, addrs)
 	twice.Restart()
 	same := l.driver.nodes[0].String() + " and " + l.driver.nodes[2].String() + " are the same server"
 	checkFinds(t, l, "unknown trial", "failure members").Require(t, "members", fencelock.LevelFailure, same)
@@ -200,9 +200,9 @@ func TestCheckFindsANodeThatIsGivenTwice(t *testing.T) {
 	testlock.Check(t, l).Require(t, "members", fencelock.LevelFailure, same)
 
 	nodes := clients(t, addrs...)
-	nodes[2] = redis.NewClient(&redis.Options{Addr: addrs[2], DB: 1})
+	nodes[2] = redis.NewClient(&redis.Options{Addr: addrs[2], DB: 1, ReadTimeout: patience})
 	t.Cleanup(func() { _ = nodes[2].Close() })
-	testlock.Check(t, open(t, nodes, NodeTimeout(generous))).Require(t, "members", fencelock.LevelUnknown)
+	testlock.Check(t, open(t, nodes)).Require(t, "members", fencelock.LevelUnknown)
 }
 
 func TestCheckDoesNotBlameTheLocksForNodesThatStall(t *testing.T) {
@@ -217,7 +217,7 @@ func TestCheckDoesNotBlameTheLocksForNodesThatStall(t *testing.T) {
 		addrs = append(addrs, p.Addr())
 		lost = append(lost, p.DropReply(func(request []string) bool { return slices.Contains(request, "fencelock/fencelock-check/0") }))
 	}
-	checkFinds(t, dial(t, addrs))
+	checkFinds(t, open(t, defaultClients(t, addrs...), NodeTimeout(defaultTimeout)))
 	for _, trap := range lost {
 		trap.Wait()
 	}
@@ -231,5 +231,5 @@ func TestCheckWarnsOfRedis6(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink(testserver.Binary(t, "run scripts/conda redis-server-6", "redis-server-6"), filepath.Join(dir, "redis-server")))
 	t.Setenv("PATH", dir+string(os.PathListSeparator)+os.Getenv("PATH"))
-	checkFinds(t, dial(t, startDurable(t).addrs(), NodeTimeout(generous)), "warning version")
+	checkFinds(t, dial(t, startDurable(t).addrs()), "warning version")
 }

@@ -17,16 +17,16 @@ import (
 
 // The suite runs many cases at once, with short TTLs. Beside the other tests, they would starve.
 func TestConformance(t *testing.T) {
-	runConformance(t, dial)
+	runConformance(t, open)
 }
 
-// runConformance runs the suite with Lockers that dial returns.
-func runConformance(t *testing.T, dial func(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker) {
+// runConformance runs the suite with Lockers that open returns.
+func runConformance(t *testing.T, open func(testing.TB, []redis.UniversalClient, ...fencelock.Option) *Locker) {
 	nodes := start(t, 3)
 	var lockers sync.Map // those that are open
 	locktest.Run(t, locktest.Backend{
 		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
-			l := dial(t, nodes.addrs(), opts...)
+			l := open(t, clients(t, nodes.addrs()...), opts...)
 			lockers.Store(l, nil)
 			t.Cleanup(func() { lockers.Delete(l) })
 			return l
@@ -39,7 +39,7 @@ func runConformance(t *testing.T, dial func(tb testing.TB, addrs []string, opts 
 				far, addrs = append(far, p), append(addrs, p.Addr())
 			}
 			// Three trips of a slow link, of 35 % of the TTL each, must fit into NodeTimeout.
-			return dial(t, addrs, append(opts, NodeTimeout(generous))...), far
+			return open(t, defaultClients(t, addrs...), append(opts, NodeTimeout(generous))...), far
 		},
 		Refused: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
 			var addrs []string
@@ -48,17 +48,17 @@ func runConformance(t *testing.T, dial func(tb testing.TB, addrs []string, opts 
 				p.Cut()
 				addrs = append(addrs, p.Addr())
 			}
-			return dial(t, addrs, opts...)
+			return open(t, clients(t, addrs...), opts...)
 		},
 		Broken: func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
 			var all []redis.UniversalClient
 			for _, s := range nodes {
 				s.Do("ACL", "SETUSER", "reader", "on", ">secret", "~elsewhere*", "+@all")
-				c := redis.NewClient(&redis.Options{Addr: s.Addr(), Username: "reader", Password: "secret"})
+				c := redis.NewClient(&redis.Options{Addr: s.Addr(), Username: "reader", Password: "secret", ReadTimeout: patience})
 				t.Cleanup(func() { c.Close() })
 				all = append(all, c)
 			}
-			l, err := New(all, opts...)
+			l, err := New(all, withGenerousTimeout(opts)...)
 			require.NoError(t, err)
 			return l
 		},

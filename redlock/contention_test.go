@@ -22,7 +22,7 @@ func compete(t *testing.T, e ensemble, lockers int) *atomic.Int64 {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for range lockers {
-		l := dial(t, e.addrs())
+		l := open(t, defaultClients(t, e.addrs()...), NodeTimeout(defaultTimeout))
 		running.Go(func() {
 			for ctx.Err() == nil {
 				if lock, err := l.Acquire(ctx, "x"); err == nil { // on a busy machine, even healthy nodes may answer too late

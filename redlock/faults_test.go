@@ -45,7 +45,7 @@ func TestLateReturnOfAVoteLeavesTheGrantAlone(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)
 	proxy := testserver.NewRedisProxy(t, e[0].Addr())
-	l := dialWithoutTimeouts(t, []string{proxy.Addr(), e[1].Addr(), e[2].Addr()}, NodeTimeout(2*time.Second))
+	l := dialWithoutTimeouts(t, []string{proxy.Addr(), e[1].Addr(), e[2].Addr()}, NodeTimeout(generous))
 	counter := clockNow() + hour
 	for i, s := range e {
 		s.Do("SCRIPT", "LOAD", acquireText)
@@ -222,20 +222,21 @@ func TestWaitersSubscribeSoonAfterAnOutage(t *testing.T) {
 	proxies.Cut()
 	d.listen(within(t, generous))
 	require.False(t, d.isListening())
+	require.Less(t, time.Until(d.waiters.nextListen), listenAgain/2)
 	proxies.Heal()
-	require.Eventually(t, func() bool {
+	testlock.Eventually(t, func() bool {
 		d.listen(within(t, generous))
 		return d.isListening()
-	}, listenAgain/2, 10*time.Millisecond, "subscribed")
+	}, "subscribed")
 }
 
 // If a node is a cluster, a slot that moves is no reason for Acquire to fail.
 func TestAcquireWaitsWhileASlotMoves(t *testing.T) {
 	t.Parallel()
 	cluster := testserver.RedisCluster(t)
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: cluster.Addrs(), MaxRedirects: 1})
+	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: cluster.Addrs(), MaxRedirects: 1, ReadTimeout: patience})
 	t.Cleanup(func() { client.Close() })
-	l := open(t, []redis.UniversalClient{client}, NodeTimeout(generous))
+	l := open(t, []redis.UniversalClient{client})
 	release(t, acquire(t, l, "x")) // the counter stays here, and the other keys do not exist
 	from, to := cluster.Node("fencelock/x"), cluster.Nodes[0]
 	if from == to {

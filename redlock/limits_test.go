@@ -35,8 +35,7 @@ func TestLongDurationsWork(t *testing.T) {
 	}
 }
 
-// NodeTimeout is the limit for slow nodes, and the error says so. Within it, replies may take a tenth
-// of the TTL.
+// NodeTimeout is the limit for slow nodes, and the error says so.
 func TestSlowNodes(t *testing.T) {
 	t.Parallel()
 	const ttl = 5 * time.Second
@@ -46,7 +45,15 @@ func TestSlowNodes(t *testing.T) {
 	_, err := impatient.Acquire(within(t, generous), "other")
 	require.ErrorContains(t, err, "NodeTimeout")
 	proxies.Heal()
+}
 
+func TestRepliesMayTakeATenthOfTheTTLWithinNodeTimeout(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	const ttl = 5 * time.Second
+	e := start(t, 3)
 	renewed := make(chan struct{}, 100)
 	l, proxies := viaProxies(t, e, NodeTimeout(ttl), fencelock.TTL(ttl), fencelock.Observe(func(_ context.Context, ev fencelock.Event) {
 		if ev.Kind == fencelock.EventRenew && ev.Err == nil {

@@ -44,7 +44,7 @@ func TestListYieldsWhatAMajorityHolds(t *testing.T) {
 func TestListNeedsOnlyAMajority(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)
-	l := dial(t, e.addrs(), fencelock.TTL(time.Hour), NodeTimeout(generous))
+	l := dial(t, e.addrs(), fencelock.TTL(time.Hour))
 	lock := acquire(t, l, "n")
 	e.eventuallyHeld(t, "n")
 	e[0].Do("ACL", "SETUSER", "default", "-scan")

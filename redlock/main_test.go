@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/locktest"
@@ -29,9 +30,9 @@ func TestMain(m *testing.M) {
 	locktest.Work(func(opts ...fencelock.Option) (locktest.Locker, error) {
 		var clients []redis.UniversalClient
 		for addr := range strings.SplitSeq(os.Getenv(nodesVar), ",") {
-			clients = append(clients, redis.NewClient(&redis.Options{Addr: addr}))
+			clients = append(clients, redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: patience}))
 		}
-		return New(clients, opts...)
+		return New(clients, withGenerousTimeout(opts)...)
 	})
 	if err := flag.Set("test.parallel", parallelTests); err != nil {
 		panic(err)
@@ -58,10 +59,23 @@ func (e ensemble) addrs() (addrs []string) {
 	return addrs
 }
 
-// clients returns one client per address, closed when the test ends.
-func clients(tb testing.TB, addrs ...string) (all []redis.UniversalClient) {
+// patience is the ReadTimeout of our clients. With the 3 s of go-redis, a stall would make them
+// send a request again, which changes what the tests count.
+const patience = 30 * time.Second
+
+// clients returns one patient client per address, closed when the test ends.
+func clients(tb testing.TB, addrs ...string) []redis.UniversalClient {
+	return clientsWithTimeout(tb, patience, addrs)
+}
+
+// defaultClients is for tests in which the client has to give up by itself.
+func defaultClients(tb testing.TB, addrs ...string) []redis.UniversalClient {
+	return clientsWithTimeout(tb, 0, addrs)
+}
+
+func clientsWithTimeout(tb testing.TB, timeout time.Duration, addrs []string) (all []redis.UniversalClient) {
 	for _, addr := range addrs {
-		c := redis.NewClient(&redis.Options{Addr: addr, PoolSize: 64})
+		c := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: timeout, DialTimeout: timeout, PoolSize: 64})
 		tb.Cleanup(func() { c.Close() })
 		all = append(all, c)
 	}
@@ -89,18 +103,18 @@ func dial(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker {
 // dialWithoutTimeouts returns a Locker for which no timeout ends during a test.
 func dialWithoutTimeouts(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker {
 	tb.Helper()
-	var nodes []redis.UniversalClient
-	for _, addr := range addrs {
-		c := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: time.Hour, PoolSize: 64})
-		tb.Cleanup(func() { c.Close() })
-		nodes = append(nodes, c)
-	}
+	nodes := clientsWithTimeout(tb, time.Hour, addrs)
 	return open(tb, nodes, append([]fencelock.Option{NodeTimeout(time.Hour), fencelock.TTL(time.Hour)}, opts...)...)
+}
+
+// withGenerousTimeout replaces the default NodeTimeout, which a stall would exceed.
+func withGenerousTimeout(opts []fencelock.Option) []fencelock.Option {
+	return append([]fencelock.Option{NodeTimeout(generous)}, opts...)
 }
 
 func open(tb testing.TB, nodes []redis.UniversalClient, opts ...fencelock.Option) *Locker {
 	tb.Helper()
-	l, err := New(nodes, opts...)
+	l, err := New(nodes, withGenerousTimeout(opts)...)
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*generous)
@@ -148,6 +162,12 @@ func (e ensemble) eventuallyHeld(tb testing.TB, name string) {
 		}
 		return true
 	}, "held at all nodes")
+}
+
+// renewUntil triggers renewals of a lock until done returns true.
+func renewUntil(tb testing.TB, lock fencelock.Lock, done func() bool, what string) {
+	tb.Helper()
+	testlock.Eventually(tb, func() bool { lease.RenewNow(lock); return done() }, what)
 }
 
 func within(tb testing.TB, d time.Duration) context.Context {

@@ -84,7 +84,7 @@ func TestNewWithNodesThatAreDown(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)
 	e[1].Kill()
-	l := dial(t, e.addrs(), fencelock.TTL(2*time.Second))
+	l := dial(t, e.addrs())
 	release(t, acquire(t, l, "x"))
 	e[2].Kill()
 	_, err := l.TryAcquire(within(t, generous), "x")
@@ -96,6 +96,7 @@ func TestNewWithNodesThatAreDown(t *testing.T) {
 	}
 	e[1].Restart()
 	release(t, acquire(t, l, "x"))
+	e[2].Restart() // so that Close need not wait for it
 }
 
 // A lock must not overwrite the token counter or the queue of another one.

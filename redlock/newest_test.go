@@ -13,8 +13,7 @@ import (
 
 // scripts/test-newest runs this test, because the oldest go-redis that we support has no AutoPipeline.
 func TestConformanceWithAutoPipeline(t *testing.T) {
-	runConformance(t, func(tb testing.TB, addrs []string, opts ...fencelock.Option) *Locker {
-		nodes := clients(tb, addrs...)
+	runConformance(t, func(tb testing.TB, nodes []redis.UniversalClient, opts ...fencelock.Option) *Locker {
 		for i, node := range nodes {
 			client, err := node.(*redis.Client).AutoPipeline()
 			require.NoError(tb, err)

@@ -21,12 +21,12 @@ import (
 )
 
 // waitInQueue starts an Acquire that sends its lock to got, and returns when so many wait at all nodes.
-func waitInQueue(t *testing.T, e ensemble, l *Locker, name string, waiting int64) (got chan fencelock.Lock) {
+func waitInQueue(t *testing.T, e ensemble, l *Locker, name string, waiting int64, opts ...fencelock.Option) (got chan fencelock.Lock) {
 	t.Helper()
 	e.eventuallyHeld(t, name) // a node that the holder has not reached yet accepts the attempt
 	got = make(chan fencelock.Lock, 1)
 	go func() {
-		lock, err := l.Acquire(context.Background(), name)
+		lock, err := l.Acquire(context.Background(), name, opts...)
 		if err != nil {
 			t.Error(err)
 		}
@@ -164,7 +164,7 @@ func TestFrozenWaiterLosesItsTurn(t *testing.T) {
 	lock := acquire(t, dial(t, e.addrs()), "x")
 	e.eventuallyHeld(t, "x") // otherwise a node may accept the waiter instead of queueing it
 	ctx, cancel := context.WithCancel(context.Background())
-	frozen, proxies := viaProxies(t, e, fencelock.TTL(3*time.Second))
+	frozen, proxies := viaProxies(t, e)
 	var dead sync.WaitGroup
 	dead.Go(func() { _, _ = frozen.Acquire(ctx, "x") })
 	e.eventuallyQueued(t, "x", 1)
@@ -209,11 +209,11 @@ func TestWaitingWithoutPublishSubscribe(t *testing.T) {
 func TestBusyProcessNoticesThatOthersPoll(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)
-	require.True(t, dial(t, e.addrs(), NodeTimeout(generous)).driver.CanQueue(within(t, generous)))
+	require.True(t, dial(t, e.addrs()).driver.CanQueue(within(t, generous)))
 	for _, s := range e {
 		s.Do("ACL", "SETUSER", "default", "resetchannels")
 	}
-	busy := dial(t, e.addrs(), NodeTimeout(generous))
+	busy := dial(t, e.addrs())
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -244,10 +244,11 @@ func TestSubscribesOnlyToWait(t *testing.T) {
 		}
 		return n
 	}
+	// The Lockers' TTL only sets how soon they are idle. The locks have their own.
 	l, other := dial(t, e.addrs(), fencelock.TTL(3*time.Second)), dial(t, e.addrs(), fencelock.TTL(3*time.Second))
-	lock := acquire(t, l, "x")
+	lock := acquire(t, l, "x", fencelock.TTL(time.Hour))
 	require.Zero(t, channels())
-	got := waitInQueue(t, e, other, "x", 1)
+	got := waitInQueue(t, e, other, "x", 1, fencelock.TTL(time.Hour))
 	testlock.Eventually(t, func() bool { return channels() == len(e) }, "subscribed at all nodes")
 	release(t, lock)
 	release(t, receive(t, got))

@@ -129,7 +129,7 @@ func (s setUp) run(t *testing.T) {
 	e := start(t, 3, s.args...)
 	var options []redis.Options
 	for _, server := range e {
-		o := redis.Options{Addr: server.Addr(), Protocol: s.protocol}
+		o := redis.Options{Addr: server.Addr(), Protocol: s.protocol, ReadTimeout: patience}
 		if s.acl {
 			server.Do(documentedUser(t)...)
 			o.Username, o.Password = "locks", "PASSWORD"
@@ -243,14 +243,14 @@ func TestEachRequestFailsInTurn(t *testing.T) {
 						s.Do("SCRIPT", "LOAD", text)
 					}
 				}
-				other := dial(t, e.addrs(), fencelock.TTL(time.Hour), NodeTimeout(generous))
+				other := dial(t, e.addrs(), fencelock.TTL(time.Hour))
 				for n := int64(1); ; n++ {
 					var hit atomic.Bool
 					nodes := clients(t, e.addrs()...)
 					for _, c := range nodes[:faulty] {
 						c.AddHook(failing(n, lostReply, &hit))
 					}
-					l := open(t, nodes, fencelock.TTL(time.Hour), NodeTimeout(generous))
+					l := open(t, nodes, fencelock.TTL(time.Hour))
 					useLock(t, l, other, fmt.Sprint("request ", n), faulty > 1)
 					require.NoError(t, l.Close(within(t, generous)))
 					testlock.Eventually(t, func() bool {

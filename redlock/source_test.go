@@ -112,13 +112,17 @@ func TestTokenThatComesAfterTheTTLIsNotUsed(t *testing.T) {
 		return src.Next(context.Background(), name)
 	})
 	l := dial(t, e.addrs(), fencelock.TTL(ttl), Tokens(slow))
-	other := dial(t, e.addrs(), fencelock.TTL(ttl), Tokens(src))
+	other := dial(t, e.addrs(), Tokens(src))
 	failed := make(chan error, 1)
 	go func() {
 		_, err := l.TryAcquire(context.Background(), "x")
 		failed <- err
 	}()
-	<-asked
+	select {
+	case <-asked:
+	case err := <-failed:
+		t.Fatal("the source was not asked:", err)
+	}
 	lock := acquire(t, other, "x") // the first one has expired
 	require.ErrorContains(t, <-failed, "expired before")
 	close(answer)
@@ -171,7 +175,7 @@ func TestTokenThatComesAfterAClockJumpIsNotUsed(t *testing.T) {
 func TestCloseDoesNotWaitForATokenSource(t *testing.T) {
 	t.Parallel()
 	asked, answer := make(chan struct{}), make(chan struct{})
-	l, err := New(clients(t, testserver.SharedRedis(t).Addr()), fencelock.Prefix(testserver.Prefix(t)),
+	l, err := New(clients(t, testserver.SharedRedis(t).Addr()), fencelock.Prefix(testserver.Prefix(t)), NodeTimeout(generous),
 		Tokens(source(func(context.Context, string) (fencelock.Token, error) { // ignores its context
 			close(asked)
 			<-answer
@@ -194,7 +198,7 @@ func TestCloseDoesNotWaitForATokenSource(t *testing.T) {
 func TestCloseReturnsAtOnceIfTheClientsAreClosed(t *testing.T) {
 	t.Parallel()
 	nodes := clients(t, start(t, 3).addrs()...)
-	l, err := New(nodes)
+	l, err := New(nodes, NodeTimeout(generous))
 	require.NoError(t, err)
 	testlock.CloseClientFirst(t, l, func() {
 		for _, c := range nodes {

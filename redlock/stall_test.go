@@ -50,7 +50,7 @@ func TestAWaiterOutlivesARequestWithoutReply(t *testing.T) {
 	for _, command := range []string{"EVALSHA", "SUBSCRIBE"} {
 		e := start(t, 3)
 		proxies, addrs := behindProxies(t, e)
-		l := dialWithoutTimeouts(t, addrs, NodeTimeout(defaultTimeout))
+		l := dialWithoutTimeouts(t, addrs, NodeTimeout(generous))
 		lock := acquire(t, dial(t, e.addrs()), "n")
 		trap := proxies[0].Hold(testserver.Named(command))
 		got := make(chan testlock.Result, 1)
