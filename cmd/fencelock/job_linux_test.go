@@ -28,8 +28,8 @@ func TestALossEndsTheWholeGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := somewhere(t)
-			c := p.fence(append([]string{"run", "--ttl", shortTTL, "--grace", "200ms"}, script(text)...)...)
+			p := somewhere(t).renewing()
+			c := p.fence(append([]string{"run", "--ttl", "1h", "--grace", "200ms"}, script(text)...)...)
 			var group int
 			require.NoError(t, json.Unmarshal([]byte(c.line()), &group))
 			p.steal()
@@ -149,7 +149,7 @@ func TestNothingOutlivesAKilledGuard(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
 	// The shell becomes fencelock, so the first process is a child of fencelock that does not belong to the job.
-	c := execute(t, []string{"FENCELOCK_ON=redis://" + p.server.Addr()}, "/bin/sh", "-c", `sleep 60 & echo $!; exec "$@"`, "sh",
+	c := execute(t, p.env, "/bin/sh", "-c", `sleep 60 & echo $!; exec "$@"`, "sh",
 		self, "run", "--name", "x", "--prefix", p.prefix, "--", "sh", "-c", `sh -c 'sleep 60 >/dev/null & echo $!'; echo $PPID; exec sleep 60`)
 	other, orphan, guard := number(t, c.line()), number(t, c.line()), number(t, c.line())
 	defer syscall.Kill(other, syscall.SIGKILL)
@@ -165,8 +165,8 @@ func TestNothingOutlivesAKilledGuard(t *testing.T) {
 // A program can leave its group. That does not mean that it may work without the lock.
 func TestALossEndsEverythingThatTheProgramHasStarted(t *testing.T) {
 	t.Parallel()
-	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--ttl", shortTTL}, script(`setsid sh -c 'echo $$; exec sleep 60' & wait`)...)...)
+	p := somewhere(t).renewing()
+	c := p.fence(append([]string{"run", "--ttl", "1h"}, script(`setsid sh -c 'echo $$; exec sleep 60' & wait`)...)...)
 	pid := number(t, c.line())
 	p.steal()
 	code, _, _ := c.wait()
@@ -199,18 +199,18 @@ func TestProcess1(t *testing.T) {
 			if out, err := exec.Command(unshare, append(options, "true")...).CombinedOutput(); err != nil {
 				t.Skipf("this user cannot create a PID namespace: %s", out)
 			}
-			p := somewhere(t)
+			p := somewhere(t).renewing()
 			self, err := os.Executable()
 			require.NoError(t, err)
 			start := func(text string, more ...string) *command {
 				args := slices.Concat(options, []string{self, "run", "--name", "x", "--prefix", p.prefix}, more, script(text))
-				return execute(t, []string{"FENCELOCK_ON=redis://" + p.server.Addr()}, unshare, args...)
+				return execute(t, p.env, unshare, args...)
 			}
 			code, stdout, stderr := start(`trap 'echo told; exit 7' TERM; kill -TERM 1; ` + idle).wait()
 			require.Equal(t, 7, code, stderr)
 			require.Equal(t, "told\n", stdout)
 
-			c := start(`exec 2>/dev/null; trap '' TERM; echo ready; `+idle, "--ttl", shortTTL, "--grace", "100ms")
+			c := start(`exec 2>/dev/null; trap '' TERM; echo ready; `+idle, "--ttl", "1h", "--grace", "100ms")
 			require.Equal(t, "ready", c.line())
 			p.steal()
 			code, _, stderr = c.wait()

@@ -20,7 +20,7 @@ func TestListShowsTheHeldLocksWithABeginning(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)
 	do := func(args ...string) string {
-		code, stdout, stderr := fence(t, on("redis://"+p.server.Addr()), append([]string{args[0], "--prefix", p.prefix}, args[1:]...)...).wait()
+		code, stdout, stderr := fence(t, p.env, append([]string{args[0], "--prefix", p.prefix}, args[1:]...)...).wait()
 		require.Zero(t, code, stderr)
 		return stdout
 	}

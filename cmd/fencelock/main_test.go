@@ -43,6 +43,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(nfsEnv) != "" {
 		networkFileSystem = func(string) (string, error) { return "NFS", nil }
 	}
+	if os.Getenv(renewEnv) != "" {
+		renewOften()
+	}
 	if os.Getenv(mainEnv) != "" || os.Args[0] == guardName {
 		_ = os.Unsetenv(mainEnv)
 		main()
@@ -170,16 +173,29 @@ type place struct {
 	t      *testing.T
 	server *testserver.Redis
 	prefix string
+	env    []string // of its commands
 	*redis.Locker
 }
 
 func somewhere(t *testing.T) place {
 	t.Helper()
 	server, prefix := testserver.SharedRedis(t), testserver.Prefix(t)
-	client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})
+	client := goredis.NewClient(&goredis.Options{Addr: server.Addr(), ReadTimeout: patience})
 	t.Cleanup(func() { _ = client.Close() })
 	l, err := redis.New(client, fencelock.Prefix(prefix))
-	return place{t, server, prefix, testlock.Open(t, l, err)}
+	env := []string{"FENCELOCK_ON=" + patientRedis(server.Addr())}
+	return place{t, server, prefix, env, testlock.Open(t, l, err)}
+}
+
+// patientRedis returns the URL of a Redis, with a read timeout that only a hang can reach.
+func patientRedis(addr string) string {
+	return "redis://" + addr + "?read_timeout=" + patience.String()
+}
+
+// renewing returns a place whose commands notice a loss soon, whatever their TTL.
+func (p place) renewing() place {
+	p.env = append([]string{renewEnv + "=1"}, p.env...)
+	return p
 }
 
 // fence starts a fencelock for the name x. The arguments are the command, its
@@ -187,7 +203,7 @@ func somewhere(t *testing.T) place {
 func (p place) fence(args ...string) *command {
 	p.t.Helper()
 	args = append([]string{args[0], "--name", "x", "--prefix", p.prefix}, args[1:]...)
-	return fence(p.t, []string{"FENCELOCK_ON=redis://" + p.server.Addr()}, args...)
+	return fence(p.t, p.env, args...)
 }
 
 // idle is what a job does that waits for a signal, but not for ever.
@@ -290,6 +306,7 @@ func TestSignalsReachTheJob(t *testing.T) {
 	})
 }
 
+// In this test, the real timer renews the lock.
 func TestALossEndsTheJob(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)
@@ -305,8 +322,8 @@ func TestALossEndsTheJob(t *testing.T) {
 // A job that is stopped can hear of it.
 func TestALossWakesAStoppedJob(t *testing.T) {
 	t.Parallel()
-	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--ttl", shortTTL, "--grace", "20s"}, script(`trap 'echo told; exit 0' TERM; echo ready; kill -STOP $$`)...)...)
+	p := somewhere(t).renewing()
+	c := p.fence(append([]string{"run", "--ttl", "1h", "--grace", "20s"}, script(`trap 'echo told; exit 0' TERM; echo ready; kill -STOP $$`)...)...)
 	require.Equal(t, "ready", c.line())
 	p.steal()
 	require.Equal(t, "told", c.line())
@@ -389,8 +406,8 @@ func TestUnreachable(t *testing.T) {
 
 func TestTheEventsInJSON(t *testing.T) {
 	t.Parallel()
-	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--json", "--ttl", shortTTL}, script(`exec 2>/dev/null; trap 'exit 0' TERM; echo ready; `+idle)...)...)
+	p := somewhere(t).renewing()
+	c := p.fence(append([]string{"run", "--json", "--ttl", "1h"}, script(`exec 2>/dev/null; trap 'exit 0' TERM; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
 	token := p.status().Token.String()
 	p.steal()

@@ -222,11 +222,11 @@ func TestRedisSaysThatThePasswordIsMissing(t *testing.T) {
 	server := testserver.StartRedis(t)
 	server.Do("CONFIG", "SET", "requirepass", "zqzq")
 	for _, args := range [][]string{{"run", "--name", "x", "true"}, {"run", "--try", "--name", "x", "true"}, {"status", "--name", "x"}, {"list"}} {
-		code, _, stderr := fence(t, on("redis://"+server.Addr()), args...).wait()
+		code, _, stderr := fence(t, on(patientRedis(server.Addr())), args...).wait()
 		require.Equal(t, exitUnreachable, code, stderr)
 		require.Contains(t, stderr, "NOAUTH", args)
 	}
-	code, findings := checked(t, on("redis://"+server.Addr()))
+	code, findings := checked(t, on(patientRedis(server.Addr())))
 	require.Equal(t, exitUnsafe, code)
 	findings.Require(t, "trial", fencelock.LevelFailure, "NOAUTH")
 }

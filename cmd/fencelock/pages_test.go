@@ -34,7 +34,7 @@ func TestTheCommandsOfThePages(t *testing.T) {
 		command = strings.NewReplacer("--min-hold 10m", "--min-hold 1s", "/opt/job.sh", "./job.sh").Replace(command)
 		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", command)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), mainEnv+"=1", "GORACE=atexit_sleep_ms=0", "FENCELOCK_ON=redis://"+server.Addr(), "PATH="+dir+":"+os.Getenv("PATH"))
+		cmd.Env = append(os.Environ(), mainEnv+"=1", "GORACE=atexit_sleep_ms=0", "FENCELOCK_ON="+patientRedis(server.Addr()), "PATH="+dir+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s\n%s", command, out)
 	}

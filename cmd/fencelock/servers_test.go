@@ -16,7 +16,7 @@ import (
 
 // servers starts servers of each kind and returns their URL. ZooKeeper has TestZooKeeper.
 var servers = map[string]func(t *testing.T) string{
-	"redis": func(t *testing.T) string { return "redis://" + testserver.SharedRedis(t).Addr() },
+	"redis": func(t *testing.T) string { return patientRedis(testserver.SharedRedis(t).Addr()) },
 	"redis+sentinel": func(t *testing.T) string {
 		return "redis+sentinel://" + testserver.RedisSentinel(t, testserver.StartRedis(t)) + "/main"
 	},
@@ -81,7 +81,11 @@ func testCommands(t *testing.T, kind, on string) {
 		require.Regexp(t, `^\{"steps":\[".+"\],"up_to_date":true\}\n$`, do(0, "migrate", "--json"))
 	}
 	require.Equal(t, "nothing to migrate\n", do(0, "migrate", "--prefix", testserver.Prefix(t)))
-	c := fence(t, env, append([]string{"run", "--name", name, "--ttl", "4s"},
+	ttl := "1h"
+	if kind == "zk" { // the longest session that the server of TestZooKeeper allows
+		ttl = "20s"
+	}
+	c := fence(t, append([]string{renewEnv + "=1"}, env...), append([]string{"run", "--name", name, "--ttl", ttl},
 		script(`exec 2>/dev/null; trap 'exit 5' TERM; echo $FENCELOCK_TOKEN; `+idle)...)...)
 	var token int64
 	require.NoError(t, json.Unmarshal([]byte(c.line()), &token))

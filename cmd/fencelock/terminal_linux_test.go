@@ -56,7 +56,8 @@ func (p place) console(args ...string) *console {
 
 	c := &console{t: t, cmd: exec.Command(bash, append([]string{"--norc", "--noprofile"}, args...)...), keys: keys}
 	c.cmd.Env = append(os.Environ(), mainEnv+"=1", "GORACE=atexit_sleep_ms=0", "PS1=> ", "HISTFILE=", "PATH="+dir+":"+os.Getenv("PATH"),
-		"FENCELOCK_ON=redis://"+p.server.Addr(), "RUN=fencelock run --name x --prefix "+p.prefix)
+		"RUN=fencelock run --name x --prefix "+p.prefix)
+	c.cmd.Env = append(c.cmd.Env, p.env...)
 	c.cmd.Stdin, c.cmd.Stdout, c.cmd.Stderr = tty, tty, tty
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	require.NoError(t, c.cmd.Start())
@@ -203,9 +204,9 @@ func TestCtrlZ(t *testing.T) {
 // The shell and the other programs in a pipe belong to the same group as the program. They must not be signalled.
 func TestALossOnATerminalEndsOnlyTheJob(t *testing.T) {
 	t.Parallel()
-	p := somewhere(t)
+	p := somewhere(t).renewing()
 	c := p.console("-c", `trap 'echo "the shell was signalled"' TERM
-		$RUN --ttl `+shortTTL+` --grace 100ms -- sh -c 'trap "" TERM; sleep 60 & echo "pid $!"; echo ready; wait' | (trap 'echo "the pipe was signalled"' TERM; cat)
+		$RUN --ttl 1h --grace 100ms -- sh -c 'trap "" TERM; sleep 60 & echo "pid $!"; echo ready; wait' | (trap 'echo "the pipe was signalled"' TERM; cat)
 		echo "code ${PIPESTATUS[0]}"`)
 	c.see("ready")
 	pid := c.number("pid ")

@@ -33,7 +33,7 @@ func TestEverythingAfterTheProgramsNameBelongsToTheProgram(t *testing.T) {
 		{"checkout", "--", "f"}, {"--"}, {"--name", "y"}, {"--help"}, {"-h", "--version"}, {"", "x"}, {"--try"}, {"help"}, {"-"},
 	} {
 		for _, separator := range [][]string{{"--"}, {}} { // env, nice and timeout do not need it
-			args := append(append(append([]string{"run", "--ttl", "10s"}, separator...), show...), arguments...)
+			args := append(append(append([]string{"run", "--ttl", "1h"}, separator...), show...), arguments...)
 			code, stdout, stderr := p.fence(args...).wait()
 			require.Zero(t, code, stderr)
 			require.Equal(t, "["+strings.Join(arguments, "][")+"]", stdout)
@@ -190,7 +190,7 @@ func TestWrongCommandLines(t *testing.T) {
 // The cases share one server, because a JVM is dear to start.
 func TestZooKeeper(t *testing.T) {
 	t.Parallel()
-	addr := testserver.StartZooKeeper(t, "maxSessionTimeout=9000").Addr()
+	addr := testserver.StartZooKeeper(t, "maxSessionTimeout=20000").Addr()
 	for name, test := range map[string]func(*testing.T){
 		"commands":            func(t *testing.T) { testCommands(t, "zk", "zk://"+addr) },
 		"short sessions":      func(t *testing.T) { testShortSessions(t, addr) },
@@ -212,10 +212,10 @@ func testShortSessions(t *testing.T, addr string) {
 	require.Contains(t, stderr, "set a TTL to choose another one")
 	code, _, stderr = fence(t, env, "run", "--name", "x", "--ttl", "30s", "--", "echo", "ran").wait()
 	require.Equal(t, exitUnreachable, code)
-	require.Contains(t, stderr, "use a TTL of 9s")
+	require.Contains(t, stderr, "use a TTL of 20s")
 	code, findings := checked(t, env, "--ttl", "30s")
 	require.Equal(t, exitUnsafe, code)
-	findings.Require(t, "session", fencelock.LevelFailure, "set the TTL to 9s")
+	findings.Require(t, "session", fencelock.LevelFailure, "set the TTL to 20s")
 }
 
 // The time that the lock is kept has nothing to do with a lock that we did not get.
@@ -233,7 +233,7 @@ func TestWaitCoversARestartOfTheServer(t *testing.T) {
 			server := testserver.StartRedis(t)
 			server.Kill()
 			args := slices.Concat([]string{"run", "--name", "x", "--wait", patience.String(), "--json"}, options, script("echo ran"))
-			c := fence(t, []string{"FENCELOCK_ON=redis://" + server.Addr()}, args...)
+			c := fence(t, []string{"FENCELOCK_ON=" + patientRedis(server.Addr())}, args...)
 			testlock.Eventually(t, func() bool { return strings.Contains(c.err.String(), "trying again") }, "the first attempt has failed")
 			server.Restart()
 			code, stdout, stderr := c.wait()
@@ -278,7 +278,7 @@ func TestEmptyEnvironment(t *testing.T) {
 	env := testserver.Binary(t, "install coreutils", "env")
 	self, err := os.Executable()
 	require.NoError(t, err)
-	code, stdout, stderr := execute(t, nil, env, "-i", mainEnv+"=1", "FENCELOCK_ON=redis://"+p.server.Addr(), self,
+	code, stdout, stderr := execute(t, nil, env, "-i", mainEnv+"=1", "FENCELOCK_ON="+patientRedis(p.server.Addr()), self,
 		"run", "--name", "x", "--prefix", p.prefix, "--try", "--", "env").wait()
 	require.Zero(t, code, stderr)
 	require.Empty(t, stderr)
@@ -296,7 +296,7 @@ func TestTheLockIsReleasedIfNobodyReadsTheMessages(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, r.Close())
 	cmd := exec.Command(self, "run", "--json", "--name", "x", "--prefix", p.prefix, "--", "sh", "-c", "exit 3")
-	cmd.Env = append(os.Environ(), mainEnv+"=1", "FENCELOCK_ON=redis://"+p.server.Addr())
+	cmd.Env = append(os.Environ(), mainEnv+"=1", "FENCELOCK_ON="+patientRedis(p.server.Addr()))
 	cmd.Stderr = w
 	_ = cmd.Run()
 	require.NoError(t, w.Close())
@@ -311,7 +311,7 @@ func TestPipe(t *testing.T) {
 	sh := testserver.Binary(t, "install bash", "bash")
 	self, err := os.Executable()
 	require.NoError(t, err)
-	code, stdout, stderr := execute(t, []string{"FENCELOCK_ON=redis://" + p.server.Addr()}, sh, "-c",
+	code, stdout, stderr := execute(t, p.env, sh, "-c",
 		self+` run --name x --prefix `+p.prefix+` -- yes | head -n 1; echo "code ${PIPESTATUS[0]}"`).wait()
 	require.Zero(t, code)
 	require.Equal(t, "y\ncode 141\n", stdout, stderr)
@@ -336,22 +336,22 @@ func noReader(t *testing.T) string {
 // The same happens after Ctrl-S on a terminal.
 func TestMessagesThatNobodyReadsBlockNothing(t *testing.T) {
 	t.Parallel()
-	p := somewhere(t)
+	p := somewhere(t).renewing()
 	self, err := os.Executable()
 	require.NoError(t, err)
-	start := func(on string, args ...string) *command {
+	start := func(args ...string) *command {
 		args = slices.Concat([]string{"-c", `exec "$@" 2>` + noReader(t), "sh", self, "run", "--name", "x", "--prefix", p.prefix}, args)
-		return execute(t, []string{"FENCELOCK_ON=redis://" + on}, "/bin/sh", args...)
+		return execute(t, p.env, "/bin/sh", args...)
 	}
 
-	c := start(p.server.Addr(), append([]string{"--ttl", shortTTL}, script(`exec 2>/dev/null; trap 'echo told; exit 0' TERM; echo ready; `+idle)...)...)
+	c := start(append([]string{"--ttl", "1h"}, script(`exec 2>/dev/null; trap 'echo told; exit 0' TERM; echo ready; `+idle)...)...)
 	require.Equal(t, "ready", c.line())
 	p.steal()
 	require.Equal(t, "told", c.line())
 	code, _, _ := c.wait()
 	require.Equal(t, exitLost, code)
 
-	c = start(p.server.Addr(), append([]string{"--json"}, script(`echo ready; exec sleep 60`)...)...)
+	c = start(append([]string{"--json"}, script(`echo ready; exec sleep 60`)...)...)
 	require.Equal(t, "ready", c.line())
 	c.signal(syscall.SIGTERM)
 	code, _, _ = c.wait()
@@ -404,7 +404,7 @@ func testClientCertificates(t *testing.T, scheme, target string) {
 	on := scheme + "://" + encrypt(t, certificates, target) + "?cacert=" + filepath.Join(dir, "ca.pem")
 	identity := "&cert=" + filepath.Join(dir, "cert.pem") + "&key=" + filepath.Join(dir, "key.pem")
 	name := testserver.Prefix(t) + "x"
-	code, stdout, stderr := fence(t, []string{"FENCELOCK_ON=" + on + identity}, "run", "--name", name, "--ttl", "4s", "--", "echo", "ran").wait()
+	code, stdout, stderr := fence(t, []string{"FENCELOCK_ON=" + on + identity}, "run", "--name", name, "--ttl", "20s", "--", "echo", "ran").wait()
 	require.Zero(t, code, stderr)
 	require.Equal(t, "ran\n", stdout)
 	code, _, _ = fence(t, []string{"FENCELOCK_ON=" + on}, "status", "--name", name, "--timeout", "2s").wait()
