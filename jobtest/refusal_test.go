@@ -2,6 +2,7 @@ package jobtest_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"strings"
 	"sync/atomic"
@@ -13,16 +14,16 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// ifLockingFails is the right counter, which calls otherwise if it does not get its lock. It waits
+// ifLockingFails is a counter that calls otherwise if it does not get its lock. It waits
 // for a holder, so only a refusal leads there.
-func ifLockingFails(otherwise redisJob) redisJob {
+func ifLockingFails(set setter, otherwise redisJob) redisJob {
 	return func(ctx context.Context, c clients) error {
 		locked := false
 		get := func(ctx context.Context, c clients, key string, token fencelock.Token) (int, error) {
 			locked = true
 			return fencedGet(ctx, c, key, token)
 		}
-		err := counter("a", get, fencedSet)(ctx, c)
+		err := counter("a", get, set)(ctx, c)
 		if locked || ctx.Err() != nil {
 			return err
 		}
@@ -39,11 +40,29 @@ func TestAnotherPathAfterARefusalCountsAsRight(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newRedisStore(t)
-			said := s.watch(t, s.open(ifLockingFails(path))...)
+			said := s.watch(t, s.open(ifLockingFails(fencedSet, path))...)
 			require.Empty(t, said.failure)
 			require.Contains(t, strings.Join(said.logs, "\n"), "job 1 takes another path")
 		})
 	}
+}
+
+// Only a refusal reaches this queue, so a right test need not know it.
+func TestAQueueThatResetDoesNotClearCausesNoFalseAlarm(t *testing.T) {
+	t.Parallel()
+	enqueue := func(ctx context.Context, c clients) error { return c.redis.SAdd(ctx, "queue", rand.Text()).Err() }
+	const drain = `
+		local queued = redis.call('SCARD', KEYS[2])
+		redis.call('DEL', KEYS[2])
+		return redis.call('SET', KEYS[1], ARGV[1] + queued)`
+	setAndDrain := func(ctx context.Context, c clients, key string, token fencelock.Token, n int) error {
+		_, err := c.fence.Do(ctx, key, token, drain, []string{key, "queue"}, n)
+		return err
+	}
+	s := newRedisStore(t)
+	said := s.watch(t, s.open(ifLockingFails(setAndDrain, enqueue))...)
+	require.Empty(t, said.failure)
+	require.Contains(t, strings.Join(said.logs, "\n"), "reset does not clear")
 }
 
 func TestAnErrorOfReadIsNotTakenForAnotherPath(t *testing.T) {
@@ -55,7 +74,7 @@ func TestAnErrorOfReadIsNotTakenForAnotherPath(t *testing.T) {
 		}
 		return s.read()
 	}
-	job := ifLockingFails(func(context.Context, clients) error {
+	job := ifLockingFails(fencedSet, func(context.Context, clients) error {
 		refused.Store(true)
 		return errors.New("no lock")
 	})
