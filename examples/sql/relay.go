@@ -59,11 +59,14 @@ type message struct{ ID, Body string }
 
 // run delivers the unsent messages in turn, and returns the errors of those that have failed. Let
 // any number of replicas call it every few seconds, and log its error. A message that fails stays
-// for the next call, and delays the others by at most the timeout.
+// for the next call. Each one that hangs costs every call the timeout.
+//
+// To give a message up, set its column sent. Delete a row only long after that, because a call that
+// has already listed the row would create it again, and send it.
 func (r relay) run(ctx context.Context) error {
 	// The query needs no lock, because deliver looks at each row again. It has no LIMIT, which
-	// messages that always fail could fill.
-	rows, _ := r.pool.Query(ctx, `SELECT id, body FROM outbox WHERE NOT sent ORDER BY id`)
+	// messages that always fail could fill. In one order, all replicas would wait for each other.
+	rows, _ := r.pool.Query(ctx, `SELECT id, body FROM outbox WHERE NOT sent ORDER BY random()`)
 	unsent, err := pgx.CollectRows(rows, pgx.RowToStructByPos[message]) // also returns the error of Query
 	if err != nil {
 		return err
