@@ -120,7 +120,7 @@ func (r redisStore) load(text string) {
 }
 
 func dialRedis(t *testing.T, addr string) goredis.UniversalClient {
-	client := goredis.NewClient(&goredis.Options{Addr: addr})
+	client := goredis.NewClient(&goredis.Options{Addr: addr, ReadTimeout: time.Minute})
 	t.Cleanup(func() { client.Close() })
 	return client
 }

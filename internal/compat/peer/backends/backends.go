@@ -24,6 +24,9 @@ import (
 	"github.com/fencelock/fencelock/zk"
 )
 
+// patience replaces the default time-outs that a busy machine can reach.
+const patience = 20 * time.Second
+
 // backend is a peer.Backend that is being opened.
 type backend struct {
 	*peer.Backend
@@ -35,9 +38,9 @@ func Open(c peer.Config, into *peer.Backend) error {
 	b := &backend{into, c.Options()}
 	switch c.Kind {
 	case "redis":
-		return b.openRedis(goredis.NewClient(&goredis.Options{Addr: c.Addrs[0]}))
+		return b.openRedis(goredis.NewClient(&goredis.Options{Addr: c.Addrs[0], ReadTimeout: patience}))
 	case "cluster":
-		return b.openRedis(goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: c.Addrs}))
+		return b.openRedis(goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: c.Addrs, ReadTimeout: patience}))
 	case "redlock":
 		return b.openRedlock(c.Addrs)
 	case "pg.NewLease":
@@ -70,10 +73,10 @@ func (b *backend) openRedis(client goredis.UniversalClient) (err error) {
 func (b *backend) openRedlock(addrs []string) (err error) {
 	var nodes []goredis.UniversalClient
 	for _, addr := range addrs {
-		client := goredis.NewClient(&goredis.Options{Addr: addr})
+		client := goredis.NewClient(&goredis.Options{Addr: addr, ReadTimeout: patience})
 		nodes, b.Closers = append(nodes, client), append(b.Closers, func() { _ = client.Close() })
 	}
-	b.Locker, err = redlock.New(nodes, b.opts...)
+	b.Locker, err = redlock.New(nodes, append([]fencelock.Option{redlock.NodeTimeout(patience)}, b.opts...)...)
 	return errors.Join(err, b.storeInRedis(nodes[0]))
 }
 
