@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -76,7 +77,8 @@ func TestCheckSaysWhatARoleWithResourceNamesMustGrant(t *testing.T) {
 	s.Must("POST", rbac+"/roles", "{metadata: {name: fix}, rules: ["+strings.Join(regexp.MustCompile(`{.*?}`).FindAllString(narrow, -1), ",")+"]}")
 	s.Must("POST", rbac+"/rolebindings",
 		"{metadata: {name: fix}, roleRef: {kind: Role, name: fix}, subjects: [{kind: User, name: "+testserver.KubeUser+"}]}")
-	testlock.Eventually(t, func() bool { found = s.check(l); return found.Levels()["trial"] == fencelock.LevelOK }, "the fix applies")
+	require.Eventually(t, func() bool { found = s.check(l); return found.Levels()["trial"] == fencelock.LevelOK },
+		2*time.Minute, 5*time.Millisecond, "the fix applies") // as long as one check may take
 	found.RequireOnly(t, "unknown expiry") // it may not watch all Leases
 	testlock.Cycle(t, l, "nightly")
 	_, err := l.TryAcquire(t.Context(), s.known("of-others"))
