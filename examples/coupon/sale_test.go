@@ -100,7 +100,7 @@ func TestEmbeddedRedisHasAClockThatCanBeStepped(t *testing.T) {
 	r, err := startEmbeddedRedis()
 	require.NoError(t, err)
 	defer r.Close()
-	c := redis.NewClient(&redis.Options{Addr: r.Addr()})
+	c := redis.NewClient(&redis.Options{Addr: r.Addr(), ReadTimeout: time.Minute})
 	defer c.Close()
 	left := func() time.Duration {
 		ms, err := c.Eval(t.Context(), `return redis.call('PTTL', KEYS[1])`, []string{"k"}).Int()

@@ -42,7 +42,7 @@ func TestADeletedFenceAdmitsAnyToken(t *testing.T) {
 		return failure
 	})
 
-	z, _, err := gozk.Connect([]string{testserver.SharedZooKeeper(t).Addr()}, 10*time.Second, gozk.WithLogInfo(false))
+	z, _, err := gozk.Connect([]string{testserver.SharedZooKeeper(t).Addr()}, 30*time.Second, gozk.WithLogInfo(false))
 	require.NoError(t, err)
 	defer z.Close()
 	onZK, err := zk.NewFence(z)

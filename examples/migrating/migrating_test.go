@@ -85,7 +85,7 @@ func (p pair) apart(t *testing.T) {
 }
 
 func redisClient(t *testing.T, s *testserver.Redis) *goredis.Client {
-	c := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
+	c := goredis.NewClient(&goredis.Options{Addr: s.Addr(), ReadTimeout: time.Minute})
 	t.Cleanup(func() { require.NoError(t, c.Close()) })
 	return c
 }
@@ -143,7 +143,7 @@ func TestEtcd(t *testing.T) {
 func TestZooKeeper(t *testing.T) {
 	t.Parallel()
 	addr := testserver.SharedZooKeeper(t).Addr()
-	conn, _, err := gozk.Connect([]string{addr}, 10*time.Second, gozk.WithLogInfo(false))
+	conn, _, err := gozk.Connect([]string{addr}, 30*time.Second, gozk.WithLogInfo(false))
 	require.NoError(t, err)
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

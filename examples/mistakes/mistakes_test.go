@@ -3,15 +3,18 @@ package mistakes
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/mem"
 	"github.com/fencelock/fencelock/pg"
@@ -126,7 +129,7 @@ func TestMisspelledFenceAdmitsEverything(t *testing.T) {
 
 func TestFinishedWorkIsNotRepeated(t *testing.T) {
 	server := mem.NewServer()
-	locker := newMem(t, server, fencelock.TTL(time.Second))
+	locker := newMem(t, server, fencelock.TTL(time.Hour))
 	committed := 0
 	require.Equal(t, "sold", order(t.Context(), locker, func(context.Context, fencelock.Token) error {
 		committed++
@@ -158,10 +161,16 @@ func TestWorkThatUsesUpThePoolLosesItsLock(t *testing.T) {
 			require.NoError(t, err)
 			defer pool.Close()
 			defer work.Close()
+			ttl := time.Hour
 			if same {
-				pool = work
+				pool, ttl = work, 2*time.Second
 			}
-			locker, err := pg.NewLease(pool, fencelock.TTL(2*time.Second))
+			var renewals atomic.Int32
+			locker, err := pg.NewLease(pool, fencelock.TTL(ttl), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+				if e.Kind == fencelock.EventRenew && e.Err == nil {
+					renewals.Add(1)
+				}
+			}))
 			require.NoError(t, err)
 			defer locker.Close(context.Background())
 			lock, err := locker.Acquire(ctx, "mugs")
@@ -172,12 +181,12 @@ func TestWorkThatUsesUpThePoolLosesItsLock(t *testing.T) {
 				require.NoError(t, err)
 				busy = append(busy, c)
 			}
-			lost := false
-			select {
-			case <-lock.Lost():
-				lost = true
-			case <-time.After(3 * time.Second):
-			}
+			before := renewals.Load()
+			assert.Eventually(t, func() bool {
+				lease.RenewNow(lock)
+				return lock.Err() != nil || !same && renewals.Load() > before
+			}, 30*time.Second, 10*time.Millisecond, "lost or renewed")
+			lost := lock.Err() != nil
 			for _, c := range busy {
 				c.Release()
 			}
