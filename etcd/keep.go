@@ -14,7 +14,7 @@ import (
 
 // Keep implements lease.Keeper, for the option MinHold. It moves the key from the lease of the session to a new one that nobody
 // renews. So the key keeps its place in the queue until then, even if this process exits.
-func (d *driver) Keep(ctx context.Context, _ lease.Request, g lease.Grant, left time.Duration) error {
+func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left time.Duration) error {
 	a := g.State.(*attempt)
 	d.setState(a, keeping, nil)
 	if a.mayReappear { // the server may still receive a request to create the key
@@ -34,6 +34,9 @@ func (d *driver) Keep(ctx context.Context, _ lease.Request, g lease.Grant, left 
 		[]clientv3.Cmp{a.isInQueue()},
 		[]clientv3.Op{clientv3.OpPut(a.key, kept, clientv3.WithLease(clientv3.LeaseID(a.keptBy)))},
 		[]clientv3.Op{clientv3.OpGet(a.key)})
+	if isLeaseNotFound(err) { // the new lease has expired, so the time is over
+		return d.Release(ctx, r, g)
+	}
 	if err != nil {
 		return err
 	}

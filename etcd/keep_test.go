@@ -1,0 +1,33 @@
+package etcd_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// A pause of the process outlasts the lease that is to keep the key.
+func TestAReleaseSucceedsIfMinHoldEndsDuringIt(t *testing.T) {
+	t.Parallel()
+	e := testserver.SharedEtcd(t)
+	admin := client(t, e.Addr())
+	var releasing atomic.Bool
+	l := tapped(t, e, answers(func(_, answer any) {
+		if granted, ok := answer.(*pb.LeaseGrantResponse); ok && releasing.Swap(false) {
+			_, err := admin.Revoke(long(t), clientv3.LeaseID(granted.ID))
+			assert.NoError(t, err)
+		}
+	}))
+	lock := acquire(t, l, t.Name(), fencelock.MinHold(time.Hour))
+	releasing.Store(true)
+	require.NoError(t, lock.Release(long(t)))
+	require.Empty(t, queue(t, admin, t.Name()))
+}
