@@ -109,7 +109,7 @@ func waiterGetsReleasedLock(t *tester) {
 // The option Wait ends a wait with ErrHeld. If the context ends the wait, the error
 // also matches the error of the context.
 func waitOptionLimitsWaiting(t *tester) {
-	limit := max(t.backend.TTL, time.Second) // long enough for a busy server to say that the lock is held
+	limit := max(t.backend.TTL, shortWait) // long enough for a busy server to say that the lock is held
 	l, other, name := t.newLocker(), t.newLocker(), t.newName()
 	withWait := t.newLocker(fencelock.Wait(limit))
 	lock := t.acquire(l, name)
@@ -120,8 +120,6 @@ func waitOptionLimitsWaiting(t *tester) {
 	short, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var running sync.WaitGroup
-	var mu sync.Mutex
-	results := make(map[string]error)
 	for what, acquire := range map[string]func() (fencelock.Lock, error){
 		"Acquire with Wait":    func() (fencelock.Lock, error) { return other.Acquire(ctx, name, fencelock.Wait(limit)) },
 		"Acquire with Wait(0)": func() (fencelock.Lock, error) { return t.newLocker().Acquire(ctx, name, fencelock.Wait(0)) },
@@ -135,23 +133,16 @@ func waitOptionLimitsWaiting(t *tester) {
 	} {
 		running.Go(func() {
 			_, err := acquire()
-			mu.Lock()
-			defer mu.Unlock()
-			results[what] = err
+			if !errors.Is(err, fencelock.ErrHeld) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+				t.Errorf("%s: %v, want ErrHeld and no error of the context", what, err)
+			}
 		})
 	}
 	_, err := other.Acquire(short, name)
-	running.Wait()
-	t.repeatIfUnanswered(err, limit)
 	if !errors.Is(err, fencelock.ErrHeld) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Acquire whose context ended while it was waiting: %v, want ErrHeld and DeadlineExceeded", err)
 	}
-	for what, result := range results {
-		t.repeatIfUnanswered(result, limit)
-		if !errors.Is(result, fencelock.ErrHeld) || errors.Is(result, context.DeadlineExceeded) || errors.Is(result, context.Canceled) {
-			t.Errorf("%s: %v, want ErrHeld and no error of the context", what, result)
-		}
-	}
+	running.Wait()
 	t.release(lock)
 	t.checkFree(l, name)
 }

@@ -43,9 +43,6 @@ type group struct {
 	// The most cases at a time, for backends without and with a session for each lock. Starting
 	// sessions keeps a server busy.
 	limit, sessionLimit int
-
-	// probed means that a serverProbe runs beside the cases.
-	probed bool
 }
 
 func (g group) parallel(b Backend) int {
@@ -57,8 +54,8 @@ func (g group) parallel(b Backend) int {
 
 // groups run one after the other.
 var groups = []group{
-	{cases: waitingCases, limit: 20, sessionLimit: 8, probed: true},
-	{cases: busyCases, limit: 3, sessionLimit: 2, probed: true},
+	{cases: waitingCases, limit: 20, sessionLimit: 8},
+	{cases: busyCases, limit: 3, sessionLimit: 2},
 	{cases: soleCases, limit: 1, sessionLimit: 1},
 }
 

@@ -282,7 +282,6 @@ func (t *tester) checkTakeTurns(former fencelock.Lock, a, b <-chan acquireResult
 func sharedLocksLeaveNoGoroutines(t *tester) {
 	t.requireShared()
 	const locks = 20
-	t.probeServer()
 	goroutines := t.countGoroutines()
 	l, name := t.newLocker(t.shortTTL()), t.newName()
 	t.releaseShortLock(t.share(l, name)) // opens the connections

@@ -12,9 +12,7 @@ import (
 func (t *tester) countGoroutines() func() int {
 	const key = "locktest"
 	value := fmt.Sprint(lastName.Add(1))
-	labelled := pprof.WithLabels(context.Background(), pprof.Labels(key, value))
-	t.labelGoroutine = func() { pprof.SetGoroutineLabels(labelled) }
-	t.labelGoroutine()
+	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels(key, value)))
 	count := func() (total int) {
 		// The profile has a paragraph for each stack: "COUNT @ ADDRESS…", then "# labels: {…}".
 		var profile strings.Builder

@@ -21,7 +21,7 @@ func othersSeeHolder(t *tester) {
 				return true
 			case got != "":
 				t.Fatalf("Status says that %q has the lock, but it is %q", got, want)
-			case t.waitedForServer(start) > shortWait:
+			case t.since(start) > shortWait:
 				return false
 			}
 			<-time.After(5 * time.Millisecond)
@@ -33,12 +33,10 @@ func othersSeeHolder(t *tester) {
 		}
 		t.Skip("NOT TESTED: the backend does not store the option Holder")
 	}
-	limit := max(t.backend.TTL, 2*time.Second)
 	for what, err := range map[string]error{
 		"TryAcquire":        errorOf(other.TryAcquire(t.withTimeout(longWait), name)),
-		"Acquire with Wait": errorOf(other.Acquire(t.withTimeout(longWait), name, fencelock.Wait(limit))),
+		"Acquire with Wait": errorOf(other.Acquire(t.withTimeout(longWait), name, fencelock.Wait(max(t.backend.TTL, shortWait)))),
 	} {
-		t.repeatIfUnanswered(err, limit)
 		var held *fencelock.HeldError
 		if !errors.As(err, &held) || held.Holder != first {
 			t.Errorf("%s of a lock that %q has: %v, want a *HeldError that says so", what, first, err)

@@ -187,7 +187,13 @@ func (t *tester) requireWaiterCount(l Locker, name string) {
 
 func (t *tester) waitForWaiters(l Locker, name string, n int) {
 	t.Helper()
-	t.waitUntil(fmt.Sprintf("Status reports %d waiters", n), longWait, func() bool { return t.status(l, name).Waiters == n })
+	t.waitUntil(fmt.Sprintf("Status reports %d waiters", n), longWait, func() bool {
+		if t.status(l, name).Waiters == n {
+			return true
+		}
+		t.repeatIfStalled() // a waiter with a short TTL may have lost its place
+		return false
+	})
 }
 
 // Break takes the lock away from one holder. If the same Break is repeated later, it
@@ -230,7 +236,7 @@ func breakAcceptsTokenOfPassedLock(t *tester) {
 	var lock fencelock.Lock
 	start := time.Now()
 	t.waitUntil("the lock is passed on", longWait, func() bool {
-		if t.waitedForServer(start) > shortWait {
+		if t.since(start) > shortWait {
 			t.Skip("NOT TESTED: the Locker does not pass locks on")
 		}
 		// A lock is passed on only in the first milliseconds after its grant. So two goroutines wait before the grant, and
@@ -286,7 +292,7 @@ func releaseReportsBreak(t *tester) {
 	if next.err != nil {
 		t.Fatal(next.err)
 	}
-	if waited := t.waitedForServer(start); waited > shortWait {
+	if waited := t.since(start); waited > shortWait {
 		t.Errorf("the waiter got the lock only %v after Break, want at most %v", waited, shortWait)
 	}
 	if next.lock.Token() <= lock.Token() {

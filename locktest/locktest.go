@@ -188,39 +188,28 @@ const (
 // A failure is final. The suite tolerates a busy machine in other ways: it allows ten times as long
 // as the documented limits, and does not count the time for which this process was stalled. It
 // repeats a case only if the case has shown that its own premise failed, for example because a lock
-// expired while this process or the server was stalled for more than a quarter of the TTL. To notice
-// a stall of the server, the suite polls Status through one more Locker, if that is a
-// [fencelock.Inspector].
+// expired while this process was stalled for more than a quarter of the TTL.
 func Run(t *testing.T, b Backend) {
 	b = b.withDefaults(t)
 	stalls := startStallDetector()
 	defer stalls.close()
 	for _, group := range groups {
-		group.run(t, b, stalls)
-	}
-}
-
-func (g group) run(t *testing.T, b Backend, stalls *stallDetector) {
-	server := new(serverProbe)
-	if g.probed {
-		stop := server.start(t, b)
-		defer stop()
-	}
-	// t.Parallel would run only GOMAXPROCS cases at the same time. That is too few, because
-	// most cases just wait.
-	slots := make(chan struct{}, g.parallel(b))
-	var running sync.WaitGroup
-	for _, c := range g.cases {
-		if !c.appliesTo(b) {
-			continue
+		// t.Parallel would run only GOMAXPROCS cases at the same time. That is too few, because
+		// most cases just wait.
+		slots := make(chan struct{}, group.parallel(b))
+		var running sync.WaitGroup
+		for _, c := range group.cases {
+			if !c.appliesTo(b) {
+				continue
+			}
+			slots <- struct{}{}
+			running.Go(func() {
+				defer func() { <-slots }()
+				t.Run(c.name, func(t *testing.T) { runCase(t, c, b, stalls) })
+			})
 		}
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			t.Run(c.name, func(t *testing.T) { runCase(t, c, b, stalls, server) })
-		})
+		running.Wait()
 	}
-	running.Wait()
 }
 
 // RunSynctest is like [Run] for a backend that lives in this process. It runs each case in its own
@@ -241,7 +230,7 @@ func RunSynctest(t *testing.T, open func(t *testing.T) Backend) {
 				continue
 			}
 			t.Run(c.name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { runCase(t, c, open(t).withDefaults(t), nil, nil) })
+				synctest.Test(t, func(t *testing.T) { runCase(t, c, open(t).withDefaults(t), nil) })
 			})
 		}
 	}

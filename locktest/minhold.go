@@ -36,7 +36,7 @@ func minHoldKeepsLockTaken(t *tester) {
 	switch took := time.Since(start); {
 	case took < hold:
 		t.Errorf("with MinHold(%v), the next process got the lock after %v", hold, took)
-	case t.waitedForServer(start) > hold+shortWait:
+	case t.since(start) > hold+shortWait:
 		t.Errorf("with MinHold(%v), the next process got the lock only after %v", hold, took)
 	}
 	if next.Token() <= lock.Token() {

@@ -100,7 +100,6 @@ func noRenewalAfterRelease(t *tester) {
 	}
 	ttl := 2 * t.backend.TTL // short enough for a renewal to be due while we watch
 	l, names := t.newLocker(t.ttl(ttl)), t.newNamesUpTo(20)
-	stopProbe := t.probeServer()
 	failure := forEach(names, len(names), func(name string) error {
 		for range t.rounds(500) {
 			lock, err := acquireAndCheck(l, name)
@@ -117,7 +116,6 @@ func noRenewalAfterRelease(t *tester) {
 		t.repeatIfStalled()
 		t.Fatal(failure)
 	}
-	stopProbe()
 	// Requests that undo an attempt may still follow, so wait for a quiet moment.
 	count, lastChange := t.backend.Commands(t), time.Now()
 	t.waitUntil("the server receives no more requests", shortWait, func() bool {

@@ -45,7 +45,6 @@ func failedAcquireLeavesNothing(t *tester) {
 	if len(t.backend.Residue(t)) == 0 {
 		t.Fatal("Backend.Residue returned nothing although locks are held; it must list them")
 	}
-	stopProbe := t.probeServer()
 	failure := forEach(names, 20, func(name string) error {
 		for range 5 {
 			if _, err := l.TryAcquire(context.Background(), name); !errors.Is(err, fencelock.ErrHeld) {
@@ -74,7 +73,6 @@ func failedAcquireLeavesNothing(t *tester) {
 	for _, lock := range locks {
 		t.releaseShortLock(lock)
 	}
-	stopProbe()
 	if t.backend.Via == nil {
 		t.waitUntilServerIsEmpty("after attempts that were refused or cancelled")
 		return
@@ -109,26 +107,26 @@ func idleLockerKeepsNothing(t *tester) {
 	goroutines := t.countGoroutines()
 	l, other := t.newLocker(t.shortTTL()), t.newLocker(t.shortTTL())
 	holdAndWait := func() {
-		stopProbe := t.probeServer()
-		defer stopProbe()
 		names := t.newNamesUpTo(20)
 		locks := t.acquireAll(l, names)
-		var running sync.WaitGroup
-		for _, name := range names {
-			running.Go(func() {
+		waiters := make(chan error, 1)
+		go func() {
+			waiters <- forEach(names, len(names), func(name string) error {
 				lock, err := acquireAndCheck(other, name)
-				if err != nil {
-					t.Error(err)
-					return
+				if err == nil {
+					_ = lock.Release(context.Background())
 				}
-				_ = lock.Release(context.Background())
+				return err
 			})
-		}
+		}()
 		t.checkStaysHeld(locks[names[0]], t.backend.TTL/2)
 		for _, lock := range locks {
 			t.releaseShortLock(lock)
 		}
-		running.Wait()
+		if err := <-waiters; err != nil {
+			t.repeatIfStalled() // as in acquire
+			t.Error(err)
+		}
 	}
 	before := goroutines()
 	for round := range 2 {

@@ -1,23 +1,18 @@
 package locktest
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"testing"
 	"time"
-
-	"github.com/fencelock/fencelock"
 )
 
-// maxRuns is how often a case may run if its premise fails each time. The longest cases take
-// several TTLs, so on a busy machine a stall may spoil a few runs in a row.
-const maxRuns = 5
+// maxRuns is how often a case may run if its premise fails each time.
+const maxRuns = 3
 
 // runCase runs c. It runs it again only if c has called [tester.repeat] and nothing has failed.
-func runCase(t *testing.T, c testCase, b Backend, stalls *stallDetector, server *serverProbe) {
+func runCase(t *testing.T, c testCase, b Backend, stalls *stallDetector) {
 	for n := 1; ; n++ {
-		run := &tester{T: t, backend: b, stalls: stalls, server: server, began: time.Now(), shortestTTL: longTTL}
+		run := &tester{T: t, backend: b, stalls: stalls, began: time.Now(), shortestTTL: longTTL}
 		premise := run.run(c)
 		switch {
 		case premise == "" || t.Failed():
@@ -59,30 +54,14 @@ func (t *tester) repeat(format string, args ...any) {
 }
 
 // repeatIfStalled is for a lock that was lost although it should have been renewed. That is no fault
-// if this process or the server was stalled for more than a quarter of the TTL: a backend may trust
-// only half of the TTL, as zk does, and it needs time to renew.
+// if the process was stalled for more than a quarter of the TTL: a backend may trust only half of
+// the TTL, as zk does, and it needs time to renew.
 func (t *tester) repeatIfStalled() {
 	t.mu.Lock()
 	ttl := t.shortestTTL
 	t.mu.Unlock()
-	t.repeatIfStalledWithin(ttl)
-}
-
-// repeatIfStalledWithin is repeatIfStalled for any time limit within which the server must answer.
-func (t *tester) repeatIfStalledWithin(limit time.Duration) {
-	if stalled := t.stalls.worst(t.began, limit); stalled > limit/4 {
-		t.repeat("this process was stalled for %v within %v", stalled, limit)
-	}
-	if stalled := t.server.longest(t.began); stalled > limit/4 {
-		t.repeat("the server did not answer another Locker for %v within %v", stalled, limit)
-	}
-}
-
-// repeatIfUnanswered is for the error of a wait that ended after limit. It can say that the lock is
-// held only if the server has answered by then.
-func (t *tester) repeatIfUnanswered(err error, limit time.Duration) {
-	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencelock.ErrHeld) {
-		t.repeatIfStalledWithin(limit)
+	if stalled := t.stalls.worst(t.began, ttl); stalled > ttl/4 {
+		t.repeat("this process was stalled for %v within a TTL of %v", stalled, ttl)
 	}
 }
 
@@ -91,16 +70,6 @@ func (t *tester) repeatIfUnanswered(err error, limit time.Duration) {
 func (t *tester) since(start time.Time) time.Duration {
 	now := time.Now()
 	return now.Sub(start) - t.stalls.between(start, now)
-}
-
-// waitedForServer is like since, for something that needs the server. It also leaves out the
-// longest stall of the server, up to shortWait. A stall of this process may look like one, too.
-func (t *tester) waitedForServer(start time.Time) time.Duration {
-	waited := t.since(start)
-	if stalled := t.server.longest(start); stalled > t.backend.TTL/4 {
-		return min(waited, time.Since(start)-min(stalled, shortWait))
-	}
-	return waited
 }
 
 // Cleanup registers f for the end of this run, so that the next run finds no Locker of this one.

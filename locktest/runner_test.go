@@ -39,28 +39,6 @@ func TestOnlyALongStallExcusesALoss(t *testing.T) {
 	}
 }
 
-func TestOnlyALongStallOfTheServerExcusesALoss(t *testing.T) {
-	const ms = time.Millisecond
-	began := time.Now().Add(-time.Minute)
-	request := func(from, to time.Duration) stall { return stall{began.Add(from), began.Add(to)} }
-	for name, c := range map[string]struct {
-		server  *serverProbe
-		excused bool
-	}{
-		"no request":             {&serverProbe{}, false},
-		"a late answer":          {&serverProbe{answers: []stall{request(0, 600*ms)}}, true},
-		"no answer yet":          {&serverProbe{sent: began}, true},
-		"a distant server":       {&serverProbe{answers: []stall{request(0, 200*ms), request(300*ms, 500*ms)}}, false},
-		"a stall before the run": {&serverProbe{answers: []stall{request(-900*ms, 100*ms)}}, false},
-	} {
-		run := &tester{T: t, began: began, shortestTTL: time.Second, server: c.server}
-		premise := run.run(testCase{run: (*tester).repeatIfStalled})
-		if excused := premise != ""; excused != c.excused {
-			t.Errorf("%s: excused = %t, want %t", name, excused, c.excused)
-		}
-	}
-}
-
 func TestARepeatedCaseIsCleanedUpFirst(t *testing.T) {
 	var steps []string
 	runCase(t, testCase{run: func(t *tester) {
@@ -70,7 +48,7 @@ func TestARepeatedCaseIsCleanedUpFirst(t *testing.T) {
 		if first {
 			t.repeat("this is the first run")
 		}
-	}}, Backend{}, nil, nil)
+	}}, Backend{}, nil)
 	if want := []string{"run", "cleanup", "run", "cleanup"}; !slices.Equal(steps, want) {
 		t.Errorf("the steps were %q, want %q", steps, want)
 	}

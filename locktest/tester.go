@@ -36,10 +36,7 @@ type tester struct {
 	*testing.T
 	backend Backend
 	stalls  *stallDetector
-	server  *serverProbe
 	began   time.Time
-
-	labelGoroutine func() // nil until countGoroutines is called
 
 	mu          sync.Mutex
 	shortestTTL time.Duration // of all Lockers of this run
@@ -166,6 +163,7 @@ func (t *tester) acquire(l Locker, name string, opts ...fencelock.Option) fencel
 	t.Helper()
 	lock, err := acquireAndCheck(l, name, opts...)
 	if err != nil {
+		t.repeatIfStalled() // a short TTL can also limit the attempt, as it does on Redlock
 		t.Fatal(err)
 	}
 	return lock
@@ -199,13 +197,17 @@ func (t *tester) acquireAll(l Locker, names []string, opts ...fencelock.Option) 
 	t.Helper()
 	var mu sync.Mutex
 	locks := make(map[string]fencelock.Lock)
-	t.forEach(names, t.concurrency(), func(name string) error {
+	failure := forEach(names, t.concurrency(), func(name string) error {
 		lock, err := acquireWithin(2*longWait, l, name, opts...)
 		mu.Lock()
 		defer mu.Unlock()
 		locks[name] = lock
 		return err
 	})
+	if failure != nil {
+		t.repeatIfStalled() // as in acquire
+		t.Fatal(failure)
+	}
 	return locks
 }
 
@@ -353,7 +355,7 @@ func (t *tester) waitUntil(what string, limit time.Duration, condition func() bo
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
 	for start := time.Now(); !condition(); <-ticker.C {
-		if t.waitedForServer(start) > limit {
+		if t.since(start) > limit {
 			t.Fatalf("waited for %v, but this did not become true: %s", limit, what)
 		}
 	}

@@ -324,7 +324,7 @@ func processesTakeTurns(t *tester) {
 			t.Error(err)
 			return
 		}
-		if waited := t.waitedForServer(start); waited > shortWait {
+		if waited := t.since(start); waited > shortWait {
 			t.Errorf("another process waited %v for the lock, want at most %v", waited, shortWait)
 		}
 		t.release(lock)
