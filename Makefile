@@ -43,10 +43,8 @@ test = @go run ./internal/testrun -j $(1) $(2) -- -count=1 -vet=off -timeout 30m
 test: short-servers
 	$(call test,3,$(SERVERS) .,-short)
 
-# MongoDB's packages run alone. Beside other servers, a majority write can outlast the tests' TTL.
 test-nested: short-servers
-	$(call test,3,-except '$(long-mongo.folders)' $(filter-out .,$(LIGHT)),-short)
-	$(call test,1,-only '$(long-mongo.folders)' $(LIGHT),-short)
+	$(call test,3,$(filter-out .,$(LIGHT)),-short)
 
 test-all: test test-nested
 

@@ -137,9 +137,9 @@ func TestALostRequestDoesNotStopTheSchedule(t *testing.T) {
 func TestAJobRunsOnceOnRedis(t *testing.T) {
 	server := testserver.StartRedis(t)
 	var runs, skips atomic.Int32
-	start := time.Now().Add(time.Second)
+	start := time.Now().Add(5 * time.Second) // gocron refuses a time that a stall has let pass
 	for i := range 3 {
-		client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})
+		client := goredis.NewClient(&goredis.Options{Addr: server.Addr(), ReadTimeout: time.Minute})
 		locker, err := redis.New(client)
 		require.NoError(t, err)
 		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, fencelock.MinHold(time.Hour))))

@@ -35,6 +35,10 @@ func backend(t *testing.T, addr string, settings func(addr string) *options.Clie
 	at := func(t testing.TB, addr string, opts []fencelock.Option) locktest.Locker {
 		return on(t, connect(t, clients.on(settings(addr))).Collection(locks.Name()), opts)
 	}
+	ttl := 3 * time.Second
+	if testing.Short() { // other packages run beside this one, and can delay a majority write
+		ttl = 8 * time.Second
+	}
 	return locktest.Backend{
 		New: func(t testing.TB, opts ...fencelock.Option) locktest.Locker { return at(t, addr, opts) },
 		Via: func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
@@ -52,7 +56,7 @@ func backend(t *testing.T, addr string, settings func(addr string) *options.Clie
 		Residue:  func(t testing.TB) []string { return keysOf(t, locks, bson.M{"$expr": isTaken}) },
 		Commands: func(testing.TB) int { return len(clients.commands()) },
 		Worker:   func(testing.TB) *exec.Cmd { return locktest.Self(addrEnv+"="+addr, collectionEnv+"="+locks.Name()) },
-		TTL:      3 * time.Second,
+		TTL:      ttl,
 		Unfair:   true,
 		Features: locktest.MinHold | locktest.Holder,
 		Scope:    scope,

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/s3"
 )
@@ -74,7 +75,7 @@ func TestRequestsOfALock(t *testing.T) {
 	testlock.Cycle(t, l, "new")
 	require.Regexp(t, "^GET PUT (GET ){1,3}PUT PUT$", requests.take(), "it is read again until it is old enough")
 
-	testlock.Acquire(t, l, "a", fencelock.TTL(6*time.Second))
+	lease.RenewNow(testlock.Acquire(t, l, "a", fencelock.TTL(time.Hour)))
 	require.Equal(t, "GET PUT PUT", <-afterRenewal)
 }
 
