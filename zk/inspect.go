@@ -46,7 +46,7 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 			return err
 		}
 		if h.shared > 0 {
-			return breakShared(ctx, s, d.queue(key), first)
+			return breakShared(ctx, s, d.queue(key), strings.TrimPrefix(h.path, d.queue(key)+"/"), first)
 		}
 		if token, err := tokenOf(h.zxid); err != nil || token != first {
 			return err
