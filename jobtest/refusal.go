@@ -27,23 +27,20 @@ var (
 // exploreRefusals lets each A run alone after a refusal, and then pauses it before each step that
 // it has made there.
 func (s *suite) exploreRefusals(pairs []*pair) error {
-	var plans []refusal
 	for _, r := range refusalsOf(pairs) {
 		steps, err := s.scoutRefusal(r)
 		if errors.Is(err, errOutlastsReset) { // such as a queue, which would spoil all further trials
-			s.test.Logf("jobtest: after a refusal, job %d %v; so Run tests no refusal", r.pair.a.number, err)
+			s.test.Logf("jobtest: after a refusal, job %d %v; so Run tests no further refusal of any job",
+				r.pair.a.number, err)
 			return nil
 		}
 		if err != nil {
 			return err
 		}
 		for r.step = 1; r.step <= steps; r.step++ {
-			plans = append(plans, r)
-		}
-	}
-	for _, r := range plans {
-		if _, err := s.tryScript(r.pair, r.run); err != nil {
-			return err
+			if _, err = s.tryScript(r.pair, r.run); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -57,9 +57,9 @@ type relay struct {
 
 type message struct{ ID, Body string }
 
-// run delivers the unsent messages in turn, and returns the errors of those that have failed. Let
-// any number of replicas call it every few seconds, and log its error. A message that fails stays
-// for the next call. Each one that hangs costs every call the timeout.
+// run delivers the unsent messages one by one, in no particular order, and returns the errors of
+// those that have failed. Let any number of replicas call it every few seconds, and log its error.
+// A message that fails stays for the next call. Each one that hangs costs every call the timeout.
 //
 // To give a message up, set its column sent. Delete a row only long after that, because a call that
 // has already listed the row would create it again, and send it.
