@@ -53,7 +53,7 @@ test-all: test test-nested
 BACKENDS := redis redlock pg mysql etcd zk kube
 ON_SERVERS := mongo bench cmd internal/compat internal/redisnode internal/testserver internal/zksession \
 	$(addprefix examples/,buckets counter coupon leader migrating mistakes mongodb nightly orders prices queue sql stock transfer)
-CONFORMANCE := Conformance|^Test(Pgx|Fence|FencesAndTokens|WithFenceIsAFence|Tokens|OptimisticTokens|TokenSources)$$
+CONFORMANCE := Conformance|^Test(SetUps|Pgx|Fence|FencesAndTokens|WithFence|WithFenceIsAFence|Tokens|OptimisticTokens|TokenSources)$$
 
 test-race: short-servers
 	$(call test,2,-except '$(BACKENDS) $(ON_SERVERS)' $(LIGHT),-short -race)
@@ -72,7 +72,7 @@ LONG := long-lint long-sql long-redis long-consensus long-cas long-kube long-mon
 test-long:
 	@failed=; for part in $(LONG); do \
 	  began=$$(date +%s); echo "== make $$part"; result=passed; \
-	  $(MAKE) --no-print-directory $$part || { result=FAILED; failed="$$failed $$part"; }; \
+	  $(MAKE) --no-print-directory -k $$part || { result=FAILED; failed="$$failed $$part"; }; \
 	  echo "-- $$part $$result after $$(($$(date +%s) - began)) s"; \
 	done; [ -z "$$failed" ] || { echo "FAILED:$$failed"; exit 1; }
 

@@ -2,7 +2,6 @@ package etcd_test
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"os"
 	"slices"
@@ -112,7 +111,8 @@ const briefTTL = 12 * time.Second
 // releaseIfInTime releases a lock whose TTL can run out in a stall.
 func releaseIfInTime(t *testing.T, lock fencelock.Lock) {
 	t.Helper()
-	if err := lock.Release(long(t)); !errors.Is(err, fencelock.ErrLost) && !errors.Is(err, context.DeadlineExceeded) {
+	deadline := time.Now().Add(lock.Valid())
+	if err := lock.Release(long(t)); time.Until(deadline) > 0 {
 		require.NoError(t, err)
 	}
 }

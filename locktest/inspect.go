@@ -187,12 +187,12 @@ func (t *tester) requireWaiterCount(l Locker, name string) {
 
 func (t *tester) waitForWaiters(l Locker, name string, n int) {
 	t.Helper()
+	start := time.Now()
 	t.waitUntil(fmt.Sprintf("Status reports %d waiters", n), longWait, func() bool {
-		if t.status(l, name).Waiters == n {
-			return true
+		if t.since(start) > shortWait {
+			t.repeatIfStalled() // a waiter with a short TTL may have lost its place
 		}
-		t.repeatIfStalled() // a waiter with a short TTL may have lost its place
-		return false
+		return t.status(l, name).Waiters == n
 	})
 }
 

@@ -66,15 +66,17 @@ func TestAnUndoneAttemptCannotComeBack(t *testing.T) {
 
 func TestAnAttemptIsGrantedOnce(t *testing.T) {
 	ctx := t.Context()
-	d, _ := newDriver(t)
+	d, s := newDriver(t)
 	for range 3 {
 		g, err := d.Try(ctx, asks("a"))
 		require.NoError(t, err)
+		granted, expiry := time.Now(), s.Strings("SELECT expires_at FROM fencelock_locks")
 		again, err := d.Try(ctx, asks("a"))
 		require.NoError(t, err)
 		require.Equal(t, g.First, again.First)
 		require.LessOrEqual(t, again.Last, g.Last)
-		require.WithinRange(t, again.Since, g.Since.Add(-time.Second), time.Now(), "the deadline is not moved")
+		require.WithinRange(t, again.Since, granted, time.Now(), "the repeat renews the lease")
+		require.Greater(t, s.Strings("SELECT expires_at FROM fencelock_locks")[0], expiry[0], "on the server, too")
 		_, err = d.Try(ctx, asks("b"))
 		require.ErrorIs(t, err, fencelock.ErrHeld)
 		require.NoError(t, d.Release(ctx, asks("a"), g))

@@ -125,6 +125,7 @@ func TestDeadWaitersDelayTheOthersOnce(t *testing.T) {
 		lock = <-got
 		require.NotNil(t, lock)
 		t.Logf("with %s in the queue, the lock was handed over after %v", queue, time.Since(start))
+		require.Less(t, time.Since(start), 15*time.Second)
 		require.Equal(t, "0", queueOf(server, "n"))
 		holder, waiter = waiter, holder
 	}

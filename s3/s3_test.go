@@ -17,6 +17,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/testcas"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/s3"
 )
@@ -307,4 +308,10 @@ func TestConstructorsCheckTheirArguments(t *testing.T) {
 		require.NoError(t, fence.Admit(t.Context(), "a", 1))
 	}
 	require.Regexp(t, "^checks/.. fences/a/head (x/y/checks/.. )+x/y/fences/a/head$", strings.Join(b.keys(""), " "))
+}
+
+func TestTheLockOfAHolderThatIsCutOffExpires(t *testing.T) {
+	t.Parallel()
+	b := fakeBucket(t)
+	testcas.LockExpires(t, b.known("a"), func(i testcas.Interceptor) fencelock.Locker { return b.open(i) })
 }

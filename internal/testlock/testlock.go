@@ -90,7 +90,7 @@ func CloseClientFirst(t testing.TB, l interface {
 	closeClient()
 	start := time.Now()
 	_ = l.Close(Long(t))
-	require.Less(t, time.Since(start), 10*time.Second, "the TTL is 30 seconds")
+	require.Less(t, time.Since(start), 10*time.Second, "the TTL is at least 30 seconds")
 }
 
 // Cycle acquires and releases name and returns the token.

@@ -200,6 +200,7 @@ func (c Client) theSettingsOfTheSessionApply(t *testing.T, db *testserver.Postgr
 		"SET idle_in_transaction_session_timeout = '2h'", "SET tcp_user_timeout = 7000", "SET standard_conforming_strings = off")))
 	if runtime.GOOS == "linux" { // elsewhere, the server has no tcp_user_timeout
 		require.Equal(t, "1h 10s 10000", show())
+		require.Equal(t, "1h 1min 60000", show(pg.IdleTimeout(time.Minute)))
 		require.Equal(t, "1h 2h 7000", show(pg.IdleTimeout(0)))
 	}
 	require.Equal(t, []string{"t"}, db.Strings("SELECT key = sha256('fencelock/x') FROM fencelock_fences"))
