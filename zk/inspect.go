@@ -46,7 +46,7 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 			return err
 		}
 		if h.shared > 0 {
-			return breakShared(ctx, s, d.queue(key), strings.TrimPrefix(h.path, d.queue(key)+"/"), first)
+			return breakShared(ctx, s, d.queue(key), h.node(d.queue(key)), first)
 		}
 		if token, err := tokenOf(h.zxid); err != nil || token != first {
 			return err
@@ -87,6 +87,9 @@ type holder struct {
 	shared  int    // how many share the lock
 	waiters int
 }
+
+// node returns the name of the holder's node in its queue.
+func (h holder) node(queue string) string { return strings.TrimPrefix(h.path, queue+"/") }
 
 func findHolder(ctx context.Context, s *zksession.Session, queue string) (h holder, err error) {
 	for {
