@@ -63,6 +63,13 @@ func TestAQueueThatResetDoesNotClearCausesNoFalseAlarm(t *testing.T) {
 	said := s.watch(t, s.open(ifLockingFails(setAndDrain, enqueue))...)
 	require.Empty(t, said.failure)
 	require.Contains(t, strings.Join(said.logs, "\n"), "reset does not clear")
+
+	if testing.Short() {
+		return
+	}
+	s = newRedisStore(t)
+	failure := s.failure(t, s.open(goOn(false), ifLockingFails(setAndDrain, enqueue))...)
+	require.Contains(t, failure, "A is job 1", "the refusals of an earlier job are tested")
 }
 
 func TestAnErrorOfReadIsNotTakenForAnotherPath(t *testing.T) {
