@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// In the workload cart, a job locks several articles, reads how many of each have been sold, and
-// writes each number back, raised by one. Jobs that overlap have no article in common.
+// In the workload cart, a job locks one or more articles, reads how many of each have been sold,
+// and writes each number back, raised by one. Jobs that overlap have no article in common.
 
 // shelfSize is the number of articles from which one job chooses.
 const shelfSize = 400
@@ -34,9 +34,17 @@ type cartJob struct {
 	shelves  chan int // that no job has at the moment
 }
 
+// shopFor returns what opens the job of c for a cart of that size, or nil if c has no such job.
+func (c contender) shopFor(articles int) func(addrs []string) (shop, error) {
+	if articles == 1 {
+		return c.rowShop
+	}
+	return c.shop
+}
+
 // openCartJob returns a job of which maxJobs can run at the same time.
 func (c contender) openCartJob(addrs []string, articles int) (locker, error) {
-	s, err := c.shop(addrs)
+	s, err := c.shopFor(articles)(addrs)
 	if err != nil {
 		return nil, err
 	}

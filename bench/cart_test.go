@@ -11,11 +11,16 @@ import (
 // No contender may be fast because it does less. The second sale of a cart shows that it reads.
 func TestACartSellsEachOfItsArticles(t *testing.T) {
 	t.Parallel()
-	const articles, rounds = 50, 2
+	t.Run("one article", func(t *testing.T) { testCartsSell(t, 1) })
+	t.Run("many articles", func(t *testing.T) { testCartsSell(t, 50) })
+}
+
+func testCartsSell(t *testing.T, articles int) {
+	const rounds = 2
 	redis, m := testserver.StartRedis(t), newMachine()
 	t.Cleanup(func() { _ = m.Stop() })
 	for _, c := range contenders {
-		if c.shop == nil {
+		if c.shopFor(articles) == nil {
 			continue
 		}
 		t.Run(c.who, func(t *testing.T) {
@@ -30,7 +35,7 @@ func TestACartSellsEachOfItsArticles(t *testing.T) {
 				addrs = m.server("pg").addrs()
 				sold = func() int { return soldOnPG(t, addrs) }
 			}
-			s, err := c.shop(addrs)
+			s, err := c.shopFor(articles)(addrs)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -84,7 +89,7 @@ func TestCartStandsForAllOfItsSizes(t *testing.T) {
 	for _, w := range chosen {
 		got = append(got, fmt.Sprint(w.articles, " from ", w.goroutines))
 	}
-	if want := []string{"5 from 1", "20 from 1", "5 from 16", "20 from 16"}; err != nil || !slices.Equal(got, want) {
+	if want := []string{"1 from 1", "5 from 1", "20 from 1", "1 from 16", "5 from 16", "20 from 16"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q and %v, want %q", got, err, want)
 	}
 }

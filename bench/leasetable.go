@@ -7,6 +7,7 @@ import (
 	"time"
 
 	driver "github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock/internal/backoff"
 )
@@ -31,6 +32,10 @@ type leaseTable struct {
 
 func openPGTable(addrs []string) (locker, error) {
 	p, err := pool(addrs)
+	return pgLeaseTable(p), err
+}
+
+func pgLeaseTable(p *pgxpool.Pool) leaseTable {
 	return leaseTable{
 		acquire: `INSERT INTO leases VALUES ($1, $2, now() + interval '30 s')
 			ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, expires = excluded.expires
@@ -41,7 +46,7 @@ func openPGTable(addrs []string) (locker, error) {
 			return tag.RowsAffected(), execErr
 		},
 		close: func() error { p.Close(); return nil },
-	}, err
+	}
 }
 
 func openMySQLTable(addrs []string) (locker, error) {

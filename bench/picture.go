@@ -49,9 +49,12 @@ func oneName(label, peerLabel, ours, against string) line {
 }
 
 func severalNames(n int, label, peerLabel, ours, against string) line {
-	alone := fmt.Sprint("cart-", n)
-	dots := [2]goal{rate(alone, ours, against), rate(alone+"x16", ours, against)}
-	return line{fmt.Sprintf("%s, %d names", label, n), peerLabel, dots}
+	return line{fmt.Sprintf("%s, %d names", label, n), peerLabel, cartDots(n, ours, against)}
+}
+
+func cartDots(articles int, ours, against string) [2]goal {
+	alone := fmt.Sprint("cart-", articles)
+	return [2]goal{rate(alone, ours, against), rate(alone+"x16", ours, against)}
 }
 
 // The labels of peers that stand on several lines.
@@ -83,6 +86,8 @@ var charts = []chart{{
 		severalNames(20, "redis", "redislock", "redis", "redislock"),
 		severalNames(5, "pg.WithTxLocks", advisoryLabel, "pg.WithTxLock", xactByHand),
 		severalNames(20, "pg.WithTxLocks", advisoryLabel, "pg.WithTxLock", xactByHand),
+		{"pg.NewLease, 1 name ‡", tableLabel, cartDots(1, "pg.NewLease"+inRow, pgTableName)},
+		{"pg.NewLease, 1 name", tableLabel, cartDots(1, "pg.NewLease", pgTableName)},
 		severalNames(5, "pg.NewLease", tableLabel, "pg.NewLease", pgTableName),
 		severalNames(20, "pg.NewLease", tableLabel, "pg.NewLease", pgTableName),
 	},
@@ -91,6 +96,7 @@ var charts = []chart{{
 var footnotes = []string{
 	"* In pods, the fastest of redislock, redsync and rueidislock.",
 	"† Ours, and the peer's.",
+	"‡ With a token in the row, in place of WithFence.",
 }
 
 // isPictured reports whether the picture needs the figures of c in w.
