@@ -1,0 +1,81 @@
+//go:build unix
+
+package main
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// etcdsURL returns the URL of an etcd behind addr, with the files that newCertificates has written.
+func etcdsURL(addr, dir string) string {
+	return "etcds://" + addr + "?cacert=" + filepath.Join(dir, "ca.pem") +
+		"&cert=" + filepath.Join(dir, "cert.pem") + "&key=" + filepath.Join(dir, "key.pem")
+}
+
+func TestAJobGoesOnWithACertificateThatWasRenewedOnDisk(t *testing.T) {
+	t.Parallel()
+	dir, renewedDir := t.TempDir(), t.TempDir()
+	before := newCertificates(t, dir)
+	after := before.Clone() // refuses the old certificate, as if it had expired
+	after.ClientCAs = newCertificates(t, renewedDir).ClientCAs
+	var admittedAgain atomic.Bool
+	after.VerifyConnection = func(tls.ConnectionState) error { admittedAgain.Store(true); return nil }
+	var current atomic.Pointer[tls.Config]
+	current.Store(before)
+	server := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return current.Load(), nil }}
+	link := testserver.NewProxy(t, encrypt(t, server, testserver.SharedEtcd(t).Addr()))
+
+	run := []string{"run", "--name", testserver.Prefix(t) + "x", "--ttl", "1h"}
+	c := fence(t, on(etcdsURL(link.Addr(), dir)), append(run, script("trap 'exit 0' HUP; echo started; "+idle)...)...)
+	require.Equal(t, "started", c.line())
+
+	for _, file := range []string{"cert.pem", "key.pem"} {
+		require.NoError(t, os.Rename(filepath.Join(renewedDir, file), filepath.Join(dir, file)))
+	}
+	current.Store(after)
+	link.Cut() // as at a restart of etcd
+	link.Heal()
+	testlock.Eventually(t, admittedAgain.Load, "the command connects with the new certificate")
+
+	c.signal(syscall.SIGHUP)
+	code, _, stderr := c.wait()
+	require.Zero(t, code, stderr)
+	require.NotContains(t, stderr, "fencelock", "it neither loses the lock nor fails to release it")
+}
+
+func TestAServerThatAsksOptionallyForAnotherCAAdmitsTheCommand(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	server := newCertificates(t, dir)
+	server.ClientAuth, server.ClientCAs = tls.VerifyClientCertIfGiven, x509.NewCertPool()
+	server.ClientCAs.AddCert(&x509.Certificate{Raw: []byte("another CA"), RawSubject: []byte("another CA")})
+	url := etcdsURL(encrypt(t, server, testserver.SharedEtcd(t).Addr()), dir)
+
+	code, _, stderr := fence(t, on(url), "status", "--name", "x", "--timeout", "20s").wait()
+	require.Zero(t, code, stderr)
+}
+
+func TestTheFirstCertificateServesWhileItsFilesDoNotMatch(t *testing.T) {
+	t.Parallel()
+	dir, renewedDir := t.TempDir(), t.TempDir()
+	first := newCertificates(t, dir).Certificates[0]
+	newCertificates(t, renewedDir)
+
+	get := certificateOnDisk(filepath.Join(renewedDir, "cert.pem"), filepath.Join(dir, "key.pem"), first)
+	got, err := get(&tls.CertificateRequestInfo{
+		Version: tls.VersionTLS13, SignatureSchemes: []tls.SignatureScheme{tls.ECDSAWithP256AndSHA256},
+	})
+	require.NoError(t, err)
+	require.Equal(t, first.Certificate, got.Certificate)
+}
