@@ -1,0 +1,51 @@
+package testpairs
+
+import "regexp"
+
+// An Exception allows some stories that no serial order gives. Each names the comment, in the code
+// or in its documentation, that allows them.
+type Exception struct {
+	comment  string
+	pattern  *regexp.Regexp
+	onlyView bool
+}
+
+// Allow allows the stories that match pattern. That exempts the whole trial, so it must be narrow.
+func Allow(comment, pattern string) Exception {
+	return Exception{comment: comment, pattern: regexp.MustCompile(pattern)}
+}
+
+// AllowView allows what A or C sees in the stories that match pattern. All else must still be as in
+// a serial order.
+func AllowView(comment, pattern string) Exception {
+	return Exception{comment: comment, pattern: regexp.MustCompile(pattern), onlyView: true}
+}
+
+// view matches the result of a Status or List during a race, and whether it had a token to break.
+var view = regexp.MustCompile(`[AC] (sees|lists): [^,|]*(, C breaks that(: nothing)?)? ?`)
+
+func withoutView(story string) string { return view.ReplaceAllString(story, "") }
+
+const lostAtOnce = `(takes|shares)[^,|]*the lock was lost before the call could return it`
+
+// Break can end a grant before Acquire has returned it. That call then tries again, or fails.
+var allowedEverywhere = []Exception{
+	AllowView("lease.maxExpiredGrants", `\| A2 (takes|shares|wakes)[^|]*\| C sees: (1 sharing )?an unknown token, C breaks that`),
+	Allow("lease.errorOfLostAttempt", `\| A breaks \|[^|]*`+lostAtOnce+`|\| A2 `+lostAtOnce+`[^|]*\|[^|]*C breaks`),
+}
+
+// These exceptions are for Backend.Allowed.
+var (
+	// NoTokenYet is for a backend on which a holder stores its token after it has got the lock.
+	NoTokenYet = AllowView("Status.Token", `(sees|lists): (1 sharing )?no token`)
+
+	// TokenOfPreviousGrant is for the session locks of SQL.
+	TokenOfPreviousGrant = AllowView("Status.Token",
+		`\| A2 (takes|shares|wakes)[^|]*\| C sees: (1 sharing )?B\b|\| A (sees|lists): B \|[^|]*(2|C) (takes|wakes)[^,|]*\|`)
+
+	// CountOfReaders is for a backend that counts the readers and reads their token in two requests.
+	CountOfReaders = AllowView("Status.Shared", `^B shares \| A (sees|lists): \d sharing \w+ \| C shares with MinToken \|`)
+
+	// TokenOfGoneReaders is for a backend on which a new reader can get the token of earlier ones.
+	TokenOfGoneReaders = Allow("Shared", `^B shares \| A2 shares with MinToken \| B releases, C (shares|takes: held).*tokens: B=`)
+)
