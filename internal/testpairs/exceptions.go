@@ -21,10 +21,16 @@ func AllowView(comment, pattern string) Exception {
 	return Exception{comment: comment, pattern: regexp.MustCompile(pattern), onlyView: true}
 }
 
-// view matches the result of a Status or List during a race, and whether it had a token to break.
-var view = regexp.MustCompile(`[AC] (sees|lists): [^,|]*(, C breaks that(: nothing)?)? ?`)
+var (
+	view      = regexp.MustCompile(`[AC] (sees|lists): [^,|]*(, C breaks that(: nothing)?)? ?`)
+	breakOfA2 = regexp.MustCompile(`C sees: [^,|]*A2[^,|]*, C breaks that`)
+)
 
-func withoutView(story string) string { return view.ReplaceAllString(story, "") }
+// withoutView removes from a story what A and C have seen. It keeps whether C has broken the token
+// of A2, because that Break must end the lock, and a Break with any other token must not.
+func withoutView(story string) string {
+	return view.ReplaceAllString(breakOfA2.ReplaceAllString(story, "C breaks A2"), "")
+}
 
 const lostAtOnce = `(takes|shares)[^,|]*the lock was lost before the call could return it`
 
