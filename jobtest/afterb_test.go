@@ -3,6 +3,7 @@ package jobtest_test
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"testing"
@@ -120,6 +121,26 @@ func TestARepeatIsRetriedUntilItAnswers(t *testing.T) {
 				}
 			}
 			return broken
+		})
+	})...)
+}
+
+// Only the process that has paid returns nil. That answers the request, so the error of the others
+// need not be final.
+func TestARepeatThatAlwaysFailsOwesNoAnswer(t *testing.T) {
+	t.Parallel()
+	const pay = `
+		if redis.call('GET', KEYS[1]) == '100' then redis.call('MSET', KEYS[1], 2, KEYS[2], ARGV[1]) end
+		return redis.call('GET', KEYS[2])`
+	s := newRedisStore(t)
+	jobtest.Run(t, s.reset, s.read, s.open(func(ctx context.Context, c clients) error {
+		process := rand.Text()
+		return c.process.Retry(ctx, func(ctx context.Context) error {
+			payer, err := c.redis.Eval(ctx, pay, []string{"a", "payer"}, process).Text()
+			if err == nil && payer != process {
+				return errors.New("already paid")
+			}
+			return err
 		})
 	})...)
 }
