@@ -1,9 +1,13 @@
 package locktest
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/fencelock/fencelock"
 )
 
 // stalledFor returns a detector that has seen these stalls, as offsets from start, and no others.
@@ -36,6 +40,50 @@ func TestOnlyALongStallExcusesALoss(t *testing.T) {
 		if excused := premise != ""; excused != c.excused {
 			t.Errorf("%s: excused = %t, want %t", name, excused, c.excused)
 		}
+	}
+}
+
+// stalledRun returns a run whose process has stalled for most of a TTL.
+func stalledRun(t *testing.T) *tester {
+	began := time.Now().Add(-time.Minute)
+	return &tester{T: t, began: began, shortestTTL: time.Second, stalls: stalledFor(began, [2]time.Duration{0, 900 * time.Millisecond})}
+}
+
+// zeroTokens is a Locker, and its lock, whose token is 0.
+type zeroTokens struct {
+	Locker
+	fencelock.Lock
+}
+
+func (z zeroTokens) Acquire(context.Context, string, ...fencelock.Option) (fencelock.Lock, error) {
+	return z, nil
+}
+func (zeroTokens) Token() fencelock.Token { return 0 }
+func (zeroTokens) Valid() time.Duration   { return time.Hour }
+
+func TestAStallExcusesAFailedAcquireButNoWrongLock(t *testing.T) {
+	excuses := func(err error) bool {
+		return stalledRun(t).run(testCase{run: func(t *tester) { t.repeatIfStallExplains(err) }}) != ""
+	}
+	if !excuses(errors.New("a timeout")) {
+		t.Error("a stall does not excuse a timeout")
+	}
+	if _, err := acquireAndCheck(zeroTokens{}, "x"); err == nil || excuses(err) {
+		t.Errorf("a stall excuses the token 0: %v", err)
+	}
+}
+
+func TestTheLastRunGoesOnToItsFailureAfterAStall(t *testing.T) {
+	runs, wentOn := 0, false
+	stalled := stalledRun(t)
+	runCase(t, testCase{run: func(t *tester) {
+		runs++
+		t.began, t.shortestTTL = stalled.began, stalled.shortestTTL
+		t.repeatIfStalled()
+		wentOn = true
+	}}, Backend{}, stalled.stalls)
+	if runs != maxRuns || !wentOn {
+		t.Errorf("after %d runs, the case went on: %t; want %d runs and true", runs, wentOn, maxRuns)
 	}
 }
 
