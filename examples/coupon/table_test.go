@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -30,4 +31,21 @@ func TestTheVerdictTellsOnlyWhatHappened(t *testing.T) {
 	require.Equal(t, "Without a fence, 1 coupon was sold twice.\n", verdict([]row{{Fence: fenceNone, Phantom: 1}}))
 	require.Equal(t, "With a fence, 2 coupons were sold twice. The fence refused 0 stale writes.\n",
 		verdict([]row{{Fence: fenceRedis, Phantom: 2}}))
+}
+
+func TestAFailedExperimentHasNoVerdict(t *testing.T) {
+	right := row{Scenario: "pause", Fence: fenceNone, Total: 80, OK: 76, Rows: 66, Phantom: 10}
+	withoutEffect := row{Scenario: "pause", Fence: fenceNone, Total: 80, OK: 66, Rows: 66}
+	for name, c := range map[string]struct {
+		row row
+		err error
+	}{
+		"a later run has failed":  {right, errors.New("a shop has not started")},
+		"the fault had no effect": {withoutEffect, nil},
+	} {
+		var out strings.Builder
+		require.Error(t, conclude(&out, &settings{}, []row{c.row}, c.err), name)
+		require.Contains(t, out.String(), "pause", name)
+		require.NotContains(t, out.String(), "Without a fence", name)
+	}
 }
