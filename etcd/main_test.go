@@ -108,11 +108,11 @@ func openPatient(t *testing.T, e *testserver.Etcd, opts ...fencelock.Option) *et
 // is the shortest TTL with which a lease and a release outlast a stall of four seconds.
 const briefTTL = 12 * time.Second
 
-// releaseIfInTime releases a lock whose TTL can run out in a stall.
-func releaseIfInTime(t *testing.T, lock fencelock.Lock) {
+// releaseIfInTime releases a lock whose TTL can run out in a stall. The release must succeed unless
+// it ends a second or more after asked, the time at which the lock was asked for.
+func releaseIfInTime(t *testing.T, lock fencelock.Lock, asked time.Time) {
 	t.Helper()
-	deadline := time.Now().Add(lock.Valid())
-	if err := lock.Release(long(t)); time.Until(deadline) > 0 {
+	if err := lock.Release(long(t)); time.Since(asked) < time.Second {
 		require.NoError(t, err)
 	}
 }

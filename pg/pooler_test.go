@@ -68,7 +68,7 @@ func TestSessionStylesWorkWithSessionPooling(t *testing.T) {
 		release(t, lock)
 		lock = acquire(t, l, "b")
 		terminate(t, db, style, "fencelock/b")
-		lost(t, lock, hang)
+		lost(t, lock, promisedSecond)
 		cycle(t, other, "b")
 	})
 }
