@@ -79,3 +79,19 @@ func TestTheFirstCertificateServesWhileItsFilesDoNotMatch(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, first.Certificate, got.Certificate)
 }
+
+func TestAKeyFromANamedPipeIsReadOnlyOnce(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	url := etcdsURL(encrypt(t, newCertificates(t, dir), testserver.SharedEtcd(t).Addr()), dir)
+	pipe := filepath.Join(dir, "key.pem")
+	key, err := os.ReadFile(pipe)
+	require.NoError(t, err)
+	require.NoError(t, os.Remove(pipe))
+	require.NoError(t, syscall.Mkfifo(pipe, 0o600))
+
+	c := fence(t, on(url), "status", "--name", "x", "--timeout", "20s")
+	require.NoError(t, os.WriteFile(pipe, key, 0o600)) // waits for the command to read it
+	code, _, stderr := c.wait()
+	require.Zero(t, code, stderr)
+}
