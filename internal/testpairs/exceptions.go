@@ -47,11 +47,13 @@ var (
 
 	// TokenOfPreviousGrant is for the session locks of SQL.
 	TokenOfPreviousGrant = AllowView("Status.Token",
-		`\| A2 (takes|shares|wakes)[^|]*\| C sees: (1 sharing )?B\b|\| A (sees|lists): B \|[^|]*(2|C) (takes|wakes)[^,|]*\|`)
+		`\| A2 (takes|shares|wakes)[^|]*\| C sees: (1 sharing )?B(,| \|)|\| A (sees|lists): B \|[^|]*(2|C) (takes|wakes)[^,|]*\|`)
 
 	// CountOfReaders is for a backend that counts the readers and reads their token in two requests.
 	CountOfReaders = AllowView("Status.Shared", `^B shares \| A (sees|lists): \d sharing \w+ \| C shares with MinToken \|`)
 
 	// TokenOfGoneReaders is for a backend on which a new reader can get the token of earlier ones.
-	TokenOfGoneReaders = Allow("Shared", `^B shares \| A2 shares with MinToken \| B releases, C (shares|takes: held).*tokens: B=`)
+	TokenOfGoneReaders = Allow("Shared", `^B shares \| A2 shares with MinToken \| `+
+		`B releases, (C shares|C takes: held, C releases: nothing, B2 shares) \| `+
+		`D sees: 2 sharing A2, D takes: held, A2 releases, (C|B2) releases \| tokens: B=\w+ B=\w+ A2$`)
 )

@@ -34,6 +34,7 @@ func (p *pair) tryAt(k int) bool {
 		if !callHeld {
 			return false
 		}
+		p.races++
 		if !t.unsupported.Load() && !p.isSerial(story) && !p.isAllowed(story) {
 			where := fmt.Sprintf("A held back before request %d", k)
 			if scriptHeld {
