@@ -71,6 +71,15 @@ func TestAStallExcusesAFailedAcquireButNoWrongLock(t *testing.T) {
 	if _, err := acquireAndCheck(zeroTokens{}, "x"); err == nil || excuses(err) {
 		t.Errorf("a stall excuses the token 0: %v", err)
 	}
+	behindTimeouts := forEach([]string{"a", "b", "c", "d", "wrong"}, 1, func(name string) error {
+		if name == "wrong" {
+			return errWrongLock
+		}
+		return context.DeadlineExceeded
+	})
+	if excuses(behindTimeouts) {
+		t.Errorf("a stall excuses a wrong lock after several timeouts: %v", behindTimeouts)
+	}
 }
 
 func TestTheLastRunGoesOnToItsFailureAfterAStall(t *testing.T) {
