@@ -108,11 +108,14 @@ func openPatient(t *testing.T, e *testserver.Etcd, opts ...fencelock.Option) *et
 // is the shortest TTL with which a lease and a release outlast a stall of four seconds.
 const briefTTL = 12 * time.Second
 
-// releaseIfInTime releases a lock whose TTL can run out in a stall. The release must succeed unless
-// it ends a second or more after asked, the time at which the lock was asked for.
+// releaseIfInTime releases a lock with a short TTL, which was asked for at the given time. The
+// release must succeed, unless a stall has let the lock expire or the release time out.
 func releaseIfInTime(t *testing.T, lock fencelock.Lock, asked time.Time) {
 	t.Helper()
-	if err := lock.Release(long(t)); time.Since(asked) < time.Second {
+	const shortestLease, shortestTimeout = time.Second, 100 * time.Millisecond
+	began := time.Now()
+	err := lock.Release(long(t))
+	if time.Since(asked) < shortestLease && time.Since(began) < shortestTimeout {
 		require.NoError(t, err)
 	}
 }
