@@ -2,7 +2,9 @@ package redlock
 
 import (
 	"context"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock/internal/lease"
@@ -48,4 +50,16 @@ func (d *driver) Keep(ctx context.Context, r lease.Request, g lease.Grant, left 
 		return d.Release(ctx, r, g) // finds out whether an earlier call has released the lock
 	}
 	return d.unconfirmed(ctx, errs)
+}
+
+// keptIfAnyKeeps returns what keep.lua makes of lock if one of the views shows that, and otherwise
+// lock. While Keep has reached only some nodes, one grant has two owners, and each of them alone may
+// lack a majority.
+func keptIfAnyKeeps(lock string, views []view) string {
+	attempt, b, ok := parseLock(lock)
+	kept := lockValue(strings.Repeat("0", len(attempt)), b)
+	if ok && slices.ContainsFunc(views, func(v view) bool { return v.lock == kept }) {
+		return kept
+	}
+	return lock
 }

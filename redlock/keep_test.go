@@ -82,3 +82,33 @@ func TestMinHoldWithoutAMajorityReleasesNothing(t *testing.T) {
 		require.NotNil(t, s.Do("GET", r.Key))
 	}
 }
+
+// The first node already keeps the lock, the second does not yet, and the third has never had it.
+func TestStatusAndBreakFindALockThatOnlyOneNodeKeepsSoFar(t *testing.T) {
+	t.Parallel()
+	e := start(t, 3)
+	l, ctx := dialWithoutTimeouts(t, e.addrs()), within(t, generous)
+	r := requestFor("x", 1)
+	g := grantEverywhere(t, l, r)
+	keep := keepScript.Call(ownKeys("x")[:2], lockValue(r.Attempt, g.State.(block)), "3600000")
+	require.NoError(t, l.driver.nodes[0].run(ctx, keep)[0].Err)
+	e[2].Do("DEL", r.Key)
+
+	s, err := l.Status(ctx, "x")
+	require.NoError(t, err)
+	require.True(t, s.Held)
+	require.Equal(t, g.First, s.Token)
+
+	require.NoError(t, l.Break(ctx, "x", g.First+1)) // the token of a holder to whom the lock was passed
+	require.NoError(t, l.driver.wait(ctx))
+	for _, node := range e {
+		require.Nil(t, node.Do("GET", r.Key))
+	}
+}
+
+// Without MinHold, equal tokens prove nothing: two attempts can propose the same ones.
+func TestTwoAttemptsWithEqualTokensDoNotAddUpToAMajority(t *testing.T) {
+	tokens := block{7, 7}
+	views := []view{{lock: lockValue(attemptID(1), tokens)}, {lock: lockValue(attemptID(2), tokens)}, {}}
+	require.False(t, merge(views, 2).Held)
+}

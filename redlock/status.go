@@ -114,11 +114,12 @@ func merge(views []view, quorum int) fencelock.Status {
 	holders := make(map[string]string)
 	for _, v := range views {
 		s.Token = max(s.Token, v.counter)
-		if v.lock != "" {
-			lefts[v.lock] = append(lefts[v.lock], v.left)
+		lock := keptIfAnyKeeps(v.lock, views)
+		if lock != "" {
+			lefts[lock] = append(lefts[lock], v.left)
 		}
 		if v.holder != "" {
-			holders[v.lock] = v.holder
+			holders[lock] = v.holder
 		}
 		for _, attempt := range v.waiting {
 			waiting[attempt] = true
