@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"os"
 	"slices"
@@ -109,13 +110,15 @@ func openPatient(t *testing.T, e *testserver.Etcd, opts ...fencelock.Option) *et
 const briefTTL = 12 * time.Second
 
 // releaseIfInTime releases a lock with a short TTL, which was asked for at the given time. The
-// release must succeed, unless a stall has let the lock expire or the release time out.
+// release must succeed, unless it ends so late that the lock may have expired.
 func releaseIfInTime(t *testing.T, lock fencelock.Lock, asked time.Time) {
 	t.Helper()
-	const shortestLease, shortestTimeout = time.Second, 100 * time.Millisecond
-	began := time.Now()
+	const shortestLease = time.Second
 	err := lock.Release(long(t))
-	if time.Since(asked) < shortestLease && time.Since(began) < shortestTimeout {
+	if errors.Is(err, context.DeadlineExceeded) { // the release goes on, and a second call waits for it
+		err = lock.Release(long(t))
+	}
+	if time.Since(asked) < shortestLease {
 		require.NoError(t, err)
 	}
 }

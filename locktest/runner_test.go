@@ -1,8 +1,11 @@
 package locktest
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"os"
+	"os/exec"
 	"slices"
 	"testing"
 	"time"
@@ -79,6 +82,27 @@ func TestAStallExcusesAFailedAcquireButNoWrongLock(t *testing.T) {
 	})
 	if excuses(behindTimeouts) {
 		t.Errorf("a stall excuses a wrong lock after several timeouts: %v", behindTimeouts)
+	}
+}
+
+// A failure cannot be taken back, so a child process runs the case.
+func TestACaseFailsOnTheTokenZeroAfterAStall(t *testing.T) {
+	const childEnv = "FENCELOCK_TEST_MUST_FAIL"
+	for name, acquire := range map[string]func(*tester){
+		"acquire":    func(t *tester) { t.acquire(zeroTokens{}, "x") },
+		"acquireAll": func(t *tester) { t.acquireAll(zeroTokens{}, []string{"x", "y"}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			if os.Getenv(childEnv) != "" {
+				stalledRun(t).run(testCase{run: acquire})
+				return
+			}
+			child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+			child.Env = append(os.Environ(), childEnv+"=1")
+			if out, err := child.CombinedOutput(); err == nil || !bytes.Contains(out, []byte("token 0")) {
+				t.Errorf("the case ended with %v, want a failure that names the token 0:\n%s", err, out)
+			}
+		})
 	}
 }
 

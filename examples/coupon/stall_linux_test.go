@@ -35,6 +35,36 @@ func TestTheSaleSurvivesAStallWhileAShopStarts(t *testing.T) {
 	require.Regexp(t, `Without a fence, [1-9]\d* coupons? \w+ sold twice`, out.String())
 }
 
+// A fake clock has no stalls, so a child process opens a sale and stops itself for the sale's length.
+func TestAStallDoesNotUseUpASale(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	const childEnv, length = "FENCELOCK_TEST_STALLED_SALE", time.Second
+	if os.Getenv(childEnv) != "" {
+		began := time.Now()
+		open, closing := whileRunning(t.Context(), length)
+		defer closing()
+		require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGSTOP))
+		<-open.Done()
+		require.Greater(t, time.Since(began), length+length/2)
+		return
+	}
+	var out bytes.Buffer
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env, child.Stdout, child.Stderr = append(os.Environ(), childEnv+"=1"), &out, &out
+	require.NoError(t, child.Start())
+	require.Eventually(t, func() bool { return isStopped(child.Process.Pid) }, time.Minute, time.Millisecond)
+	time.Sleep(length) // the stall
+	require.NoError(t, child.Process.Signal(syscall.SIGCONT))
+	require.NoError(t, child.Wait(), "%s", &out)
+}
+
+func isStopped(pid int) bool {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // the process may have ended
+	return bytes.Contains(status, []byte("\nState:\tT"))
+}
+
 // hasChild reports whether a process has started another one.
 func hasChild(pid int) bool {
 	files, _ := filepath.Glob("/proc/[0-9]*/status")
