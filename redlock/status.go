@@ -20,6 +20,10 @@ func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, err
 
 // Break takes a lock away from its holder, see fencelock.Breaker. With the option Tokens, the nodes do not know the
 // holder's own token, so pass the one that Status returns.
+//
+// If one node fails and another has missed the grant, Status may find no majority for a lock that is
+// held. Break then does nothing if the holder got the lock from another goroutine of its process.
+// Call it again when the node is back.
 func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) error {
 	return l.eng.Break(ctx, name, t)
 }
@@ -34,14 +38,27 @@ func (d *driver) Status(ctx context.Context, key string) (fencelock.Status, erro
 }
 
 // Break implements lease.Inspector. The lock may remain at a minority of the nodes that have not answered.
+//
+// It ends every block that begins with first, because a node may still have the block of an attempt
+// that proposed the same token and lost.
 func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) error {
 	views, err := d.views(ctx, key)
-	for _, v := range views {
-		if owner, b, ok := parseLock(v.lock); ok && b.first == first && err == nil {
-			return d.undo(ctx, lease.Request{Key: key, Attempt: owner, TTL: max(v.left, d.ttl)}, b.last, forBreak)
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	var ended []block
+	for _, v := range views {
+		owner, b, ok := parseLock(v.lock)
+		if !ok || b.first != first || slices.Contains(ended, b) {
+			continue
+		}
+		r := lease.Request{Key: key, Attempt: owner, TTL: max(v.left, d.ttl)}
+		if err := d.undo(ctx, r, b.last, forBreak); err != nil {
+			return err
+		}
+		ended = append(ended, b)
+	}
+	return nil
 }
 
 // parseLock reads what lockValue has written. It reports false if the lock belongs to another kind of client.
