@@ -65,8 +65,8 @@ test-go-redis: short-servers
 
 # Everything else, in parts that take at most 20 minutes on two cores. All of them run even if one
 # fails. The nightly workflow has a job for each. Needs micromamba.
-LONG := long-lint long-sql long-mysql long-redis long-consensus long-compat long-cas long-kube long-mongo \
-	long-rest long-torture torture-mustfail fuzz other-redis other-pg other-mysql \
+LONG := long-lint long-sql long-mysql long-redis long-consensus long-compat long-cas long-s3 \
+	long-kube long-mongo long-rest long-torture torture-mustfail fuzz other-redis other-pg other-mysql \
 	clients-redis-1 clients-redis-2 clients-rest test-newest test-release
 .PHONY: $(LONG) print-long
 test-long:
@@ -85,10 +85,11 @@ long-mysql.folders := mysql
 long-redis.folders := redis redlock internal/redisnode internal/model
 long-consensus.folders := etcd zk internal/zksession
 long-compat.folders := internal/compat
-long-cas.folders := cas s3
+long-cas.folders := cas
+long-s3.folders := s3
 long-kube.folders := kube clientgolock bench/clientgo
 long-mongo.folders := mongo examples/mongodb
-BY_FOLDER := long-sql long-mysql long-redis long-consensus long-compat long-cas long-kube long-mongo
+BY_FOLDER := long-sql long-mysql long-redis long-consensus long-compat long-cas long-s3 long-kube long-mongo
 
 # One package at a time, because each of these keeps two cores busy with its servers.
 $(BY_FOLDER): servers conda-servers
