@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -133,4 +134,27 @@ func TestARepeatedCaseIsCleanedUpFirst(t *testing.T) {
 	if want := []string{"run", "cleanup", "run", "cleanup"}; !slices.Equal(steps, want) {
 		t.Errorf("the steps were %q, want %q", steps, want)
 	}
+}
+
+func TestTheLastRunWaitsUntilNoOtherCaseRuns(t *testing.T) {
+	otherBegan, lastBegan := make(chan struct{}), make(chan struct{})
+	var other sync.WaitGroup
+	other.Go(func() {
+		runCase(t, testCase{run: func(t *tester) {
+			close(otherBegan)
+			select {
+			case <-lastBegan:
+				t.Error("the last run of a case began while another case was running")
+			case <-time.After(200 * time.Millisecond):
+			}
+		}}, Backend{}, nil)
+	})
+	<-otherBegan
+	runCase(t, testCase{run: func(t *tester) {
+		if !t.lastRun {
+			t.repeat("this is not the last run")
+		}
+		close(lastBegan)
+	}}, Backend{}, nil)
+	other.Wait()
 }
