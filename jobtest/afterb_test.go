@@ -109,7 +109,7 @@ func TestARepeatOfFinishedWorkMeetsFaults(t *testing.T) {
 // Each run empties a report and fills it again. The first error breaks the process for good, as it
 // does if a job has a single connection. So only a new process can finish the report.
 func TestARepeatIsRetriedUntilItAnswers(t *testing.T) {
-	t.Parallel()
+	long(t)
 	s := newRedisStore(t)
 	jobtest.Run(t, s.reset, s.read, s.open(func(ctx context.Context, c clients) error {
 		c.process.NeedsNoToken()
@@ -128,7 +128,7 @@ func TestARepeatIsRetriedUntilItAnswers(t *testing.T) {
 // Only the process that has paid returns nil. That answers the request, so the error of the others
 // need not be final.
 func TestARepeatThatAlwaysFailsOwesNoAnswer(t *testing.T) {
-	t.Parallel()
+	long(t)
 	const pay = `
 		if redis.call('GET', KEYS[1]) == '100' then redis.call('MSET', KEYS[1], 2, KEYS[2], ARGV[1]) end
 		return redis.call('GET', KEYS[2])`
@@ -147,7 +147,7 @@ func TestARepeatThatAlwaysFailsOwesNoAnswer(t *testing.T) {
 
 // If this job met a fault after B, it would find the write of B, and so report a second success.
 func TestAJobWithoutRetryMayAskTheStoreAfterAnUnknownOutcome(t *testing.T) {
-	t.Parallel()
+	long(t)
 	s := newRedisStore(t)
 	jobtest.Run(t, s.reset, s.read, s.open(func(ctx context.Context, c clients) error {
 		c.process.NeedsNoToken()

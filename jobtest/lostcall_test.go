@@ -50,7 +50,7 @@ func newMailers(t *testing.T, set setter) (store, []jobtest.Job) {
 
 // The late clean-up of A drops the letter of B. That shows only if B cannot send it from memory.
 func TestALateWriteThatSpoilsARetryIsCaught(t *testing.T) {
-	t.Parallel()
+	long(t)
 	s, jobs := newMailers(t, plainSet)
 	failure := s.failure(t, jobs...)
 	require.Contains(t, failure, wrongData+": it is map[x:true], but should be map[x:true y:true]")
