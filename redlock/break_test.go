@@ -2,27 +2,33 @@ package redlock
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
 )
 
-// release.lua finds a lock by its last token, which a loser's vote can share with a later grant.
+// A loser's vote has the first token of a grant that has ended, and the last token of a later one.
 func TestBreakWithAnOldTokenLeavesALaterGrantAlone(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)
 	l, ctx := dialWithoutTimeouts(t, e.addrs()), within(t, generous)
 	key, now := ownKeys("x")[0], clockNow()
-	old := now - 50
+	ended := block{now - 100, now - 50}
 	for _, node := range e[:2] {
-		node.Do("SET", key, lockValue(attemptID(1), block{old + 1, now}))
+		node.Do("SET", key, lockValue(attemptID(1), block{ended.last + 1, now}))
 	}
-	e[2].Do("SET", key, lockValue(attemptID(2), block{old - 50, now}))
+	e[2].Do("SET", key, lockValue(attemptID(2), block{ended.first, now}))
 
-	require.NoError(t, l.Break(ctx, "x", old))
-	s, err := l.Status(ctx, "x")
-	require.NoError(t, err)
-	require.True(t, s.Held)
+	for _, token := range []fencelock.Token{ended.last, ended.first} {
+		require.NoError(t, l.Break(ctx, "x", token))
+		s, err := l.Status(ctx, "x")
+		require.NoError(t, err)
+		require.True(t, s.Held, "after Break with %d, of the block %d", token, ended)
+	}
 }
 
 // Which node answers first is a matter of chance, so each of them has the loser's vote in turn.
@@ -42,5 +48,23 @@ func TestBreakEndsTheGrantAndNotOnlyALosersVote(t *testing.T) {
 		s, err := l.Status(ctx, name)
 		require.NoError(t, err)
 		require.False(t, s.Held)
+	}
+}
+
+// MinHold has given the lock its new owner at only one node.
+func TestBreakEndsABlockOfSeveralTokensUnderBothOwners(t *testing.T) {
+	t.Parallel()
+	e := start(t, 3)
+	l, ctx := dialWithoutTimeouts(t, e.addrs()), within(t, generous)
+	key, now := ownKeys("x")[0], clockNow()
+	granted := block{now - 100, now}
+	e[0].Do("SET", key, lockValue(strings.Repeat("0", attemptLength), granted))
+	for _, node := range e[1:] {
+		node.Do("SET", key, lockValue(attemptID(1), granted))
+	}
+
+	require.NoError(t, l.Break(ctx, "x", granted.first))
+	for _, node := range e {
+		testlock.Eventually(t, func() bool { return node.Do("EXISTS", key) == int64(0) }, "the lock is gone")
 	}
 }

@@ -262,9 +262,10 @@ const (
 )
 
 // endAt calls release.lua at a node. If the node does not confirm it, the call is repeated in the background. last is
-// the last token of the attempt's last block. If the attempt goes on waiting, place is its place in the queue.
-func (d *driver) endAt(ctx context.Context, n *node, r lease.Request, last fencelock.Token, reason string, place ...string) (standing, error) {
-	args := append([]string{r.Attempt, last.String(), reason, d.waiters.channel}, place...)
+// the last token of the attempt's last block. detail is the place in the queue of an attempt that
+// goes on waiting, or the first token of a block to break.
+func (d *driver) endAt(ctx context.Context, n *node, r lease.Request, last fencelock.Token, reason string, detail ...string) (standing, error) {
+	args := append([]string{r.Attempt, last.String(), reason, d.waiters.channel}, detail...)
 	call := releaseScript.Call(d.keys(r.Key), args...)
 	s, err := standingOf(n.run(ctx, call)[0])
 	if isWorthRetrying(err) {
@@ -275,9 +276,9 @@ func (d *driver) endAt(ctx context.Context, n *node, r lease.Request, last fence
 
 // endEverywhere does that at all nodes. It returns when it is clear whether a majority had the lock until now, or when
 // those that respond have answered.
-func (d *driver) endEverywhere(ctx context.Context, r lease.Request, last fencelock.Token, reason string) (t tally, errs []error) {
+func (d *driver) endEverywhere(ctx context.Context, r lease.Request, last fencelock.Token, reason string, detail ...string) (t tally, errs []error) {
 	errs = askAll(ctx, d, d.callTimeout(r.TTL), func(ctx context.Context, n *node) (standing, error) {
-		return d.endAt(ctx, n, r, last, reason)
+		return d.endAt(ctx, n, r, last, reason, detail...)
 	}, func(_ int, s standing, _ int) bool {
 		t.add(s)
 		return t.ours >= d.quorum() || t.loss(d.quorum()) != nil
@@ -310,8 +311,8 @@ func (d *driver) Undo(ctx context.Context, r lease.Request) error {
 	return d.undo(ctx, r, last, forRelease)
 }
 
-func (d *driver) undo(ctx context.Context, r lease.Request, last fencelock.Token, reason string) error {
-	_, errs := d.endEverywhere(ctx, r, last, reason)
+func (d *driver) undo(ctx context.Context, r lease.Request, last fencelock.Token, reason string, detail ...string) error {
+	_, errs := d.endEverywhere(ctx, r, last, reason, detail...)
 	if len(errs)-count(errs, isWorthRetrying) >= d.quorum() { // done, or refused for good
 		return nil
 	}

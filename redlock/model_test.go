@@ -53,7 +53,7 @@ func (m *model) judge(attempt string, b block) verdict {
 }
 
 func (m *model) release(attempt string, last fencelock.Token, reason string) standing {
-	had := (m.attempt == attempt || m.attempt != "" && reason == forBreak) && m.block.last == last
+	had := m.attempt == attempt && m.block.last == last
 	if had || m.attempt == attempt && (reason == forRelease || m.block.last <= last) {
 		m.attempt = ""
 	}
@@ -70,6 +70,14 @@ func (m *model) release(attempt string, last fencelock.Token, reason string) sta
 		return taken
 	}
 	return deleted
+}
+
+// breakBlock is release for Break, which ends b whoever has it.
+func (m *model) breakBlock(attempt string, b block) standing {
+	if m.attempt != "" && m.block == b {
+		attempt = m.attempt
+	}
+	return m.release(attempt, b.last, forBreak)
 }
 
 func (m *model) renew(attempt string, b block) standing {

@@ -4,7 +4,8 @@
 -- KEYS  the lock; what this node remembers about it (a hash); the queue of those who wait (a sorted set)
 -- ARGV  the attempt, its last token, a reason, the attempt's channel, and its place if it goes on waiting. The reasons are:
 --       release  the attempt is over, and the lock goes to the next one in the queue
---       break    the same, but the holder does not know it yet, and its own release must report a loss
+--       break    the same, but the holder does not know it yet, and its own release must report a loss;
+--                instead of a place, ARGV has the first token of the block
 --       refused  the attempt got no majority and returns this node's vote; nobody is woken
 --
 -- The answer is "ours" if the attempt had the lock with this token until now, or is among the last
@@ -23,8 +24,9 @@ local lastHere = string.match(lock or '', ':(%d+)$')
 -- If the node has accepted the attempt again since this call was made, the lock has a greater token, and it stays. But an
 -- attempt that is over must leave nothing, even if its process has forgotten the last token and names a lower one.
 local ours = lock and string.sub(lock, 1, 33) == attempt .. ':' and (reason == 'release' or tonumber(lastHere) <= tonumber(last))
--- Break goes by the token: MinHold gives a lock another owner, and that may have reached only some nodes.
-if ours or reason == 'break' and lastHere == last then
+-- Break goes by the block: MinHold gives a lock another owner, and that may have reached only some
+-- nodes. The last token is not enough, because a loser's vote can share it with a later grant.
+if ours or reason == 'break' and lock and string.sub(lock, 34) == ARGV[5] .. ':' .. last then
   redis.call('DEL', KEYS[1]) -- first, because a server at maxmemory allows all writes after this one
   lock, deleted = false, true
 end

@@ -116,8 +116,11 @@ func TestModelBehavesLikeTheScripts(t *testing.T) {
 			if d := last - day - m.now; -hour < d && d < hour {
 				last = max(1, m.counter) // so close to the limit, it depends on the server's clock
 			}
-			reason := []string{forRelease, forRefusal, forBreak}[rnd.IntN(3)]
-			want, got = m.release(attempt, last, reason), n.release(attempt, last, reason)
+			if reason := []string{forRelease, forRefusal, forBreak}[rnd.IntN(3)]; reason == forBreak {
+				want, got = m.breakBlock(attempt, block{b.first, last}), n.release(attempt, last, reason, b.first.String())
+			} else {
+				want, got = m.release(attempt, last, reason), n.release(attempt, last, reason)
+			}
 			seen[fmt.Sprint("release ", want)]++
 		case 4:
 			if m.attempt != "" && rnd.IntN(2) == 0 {
@@ -209,7 +212,7 @@ func TestReleaseAfterABreakReportsTheLoss(t *testing.T) {
 			n := newScriptNode(t)
 			now := clockNow()
 			c.before(n, now)
-			n.release(holder, now, forBreak)
+			n.release(holder, now, forBreak, now.String())
 			if c.after != nil {
 				c.after(n, now)
 			}

@@ -22,8 +22,7 @@ func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, err
 // holder's own token, so pass the one that Status returns.
 //
 // If one node fails and another has missed the grant, Status may find no majority for a lock that is
-// held. Break then does nothing if the holder got the lock from another goroutine of its process.
-// Call it again when the node is back.
+// held. Break may then return nil and leave the lock taken, so call it again when the node is back.
 func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) error {
 	return l.eng.Break(ctx, name, t)
 }
@@ -53,7 +52,7 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 			continue
 		}
 		r := lease.Request{Key: key, Attempt: owner, TTL: max(v.left, d.ttl)}
-		if err := d.undo(ctx, r, b.last, forBreak); err != nil {
+		if err := d.undo(ctx, r, b.last, forBreak, b.first.String()); err != nil {
 			return err
 		}
 		ended = append(ended, b)
