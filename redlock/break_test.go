@@ -4,11 +4,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 // A loser's vote has the first token of a grant that has ended, and the last token of a later one.
@@ -66,5 +68,40 @@ func TestBreakEndsABlockOfSeveralTokensUnderBothOwners(t *testing.T) {
 	require.NoError(t, l.Break(ctx, "x", granted.first))
 	for _, node := range e {
 		testlock.Eventually(t, func() bool { return node.Do("EXISTS", key) == int64(0) }, "the lock is gone")
+	}
+}
+
+// This follows the advice in the comment of Break. The first node fails, and the third has missed
+// the grant.
+func TestBreakEndsAPassedLockWhenAFailedNodeIsBack(t *testing.T) {
+	t.Parallel()
+	e := append(ensemble{testserver.StartDurableRedis(t)}, start(t, 2)...)
+	l := dialWithoutTimeouts(t, e.addrs())
+	key, now := ownKeys("x")[0], clockNow()
+	granted := block{now - 100, now}
+	passed := granted.first + 1
+	for _, node := range e[:2] {
+		node.Do("SET", key, lockValue(attemptID(1), granted))
+	}
+
+	e[0].Kill()
+	require.NoError(t, l.Break(testlock.Long(t), "x", passed))
+	require.NotNil(t, e[1].Do("GET", key), "the first Break has left the lock")
+
+	// After a tenth of NodeTimeout, calls no longer wait for a failed node until it has answered once.
+	failed := l.driver.nodes[0]
+	failed.mu.Lock()
+	failed.silentSince = time.Now().Add(-time.Hour)
+	failed.mu.Unlock()
+
+	e[0].Restart()
+	ctx := testlock.Long(t)
+	testlock.Eventually(t, func() bool {
+		s, err := l.Status(ctx, "x")
+		return err == nil && s.Held
+	}, "Status reports the lock as held")
+	require.NoError(t, l.Break(ctx, "x", passed))
+	for _, node := range e {
+		testlock.Eventually(t, func() bool { return node.Do("GET", key) == nil }, "the lock is gone")
 	}
 }

@@ -84,7 +84,7 @@ func TestMinHoldWithoutAMajorityReleasesNothing(t *testing.T) {
 }
 
 // The first node already keeps the lock, the second does not yet, and the third has never had it.
-func TestStatusAndBreakFindALockThatOnlyOneNodeKeepsSoFar(t *testing.T) {
+func TestStatusListAndBreakFindALockThatOnlyOneNodeKeepsSoFar(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)
 	l, ctx := dialWithoutTimeouts(t, e.addrs()), within(t, generous)
@@ -98,6 +98,10 @@ func TestStatusAndBreakFindALockThatOnlyOneNodeKeepsSoFar(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, s.Held)
 	require.Equal(t, g.First, s.Token)
+
+	names, err := listNames(t, l)
+	require.NoError(t, err)
+	require.Equal(t, []string{"x"}, names)
 
 	require.NoError(t, l.Break(ctx, "x", g.First+1)) // the token of a holder to whom the lock was passed
 	require.NoError(t, l.driver.wait(ctx))

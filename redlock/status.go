@@ -22,7 +22,9 @@ func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, err
 // holder's own token, so pass the one that Status returns.
 //
 // If one node fails and another has missed the grant, Status may find no majority for a lock that is
-// held. Break may then return nil and leave the lock taken, so call it again when the node is back.
+// held. Break may then return nil and leave the lock taken. When the failed node is back, Status may
+// need a few seconds to report the lock as held. Wait for that, and then call Break again with the
+// same token.
 func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) error {
 	return l.eng.Break(ctx, name, t)
 }
