@@ -23,8 +23,8 @@ func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, err
 //
 // If one node fails and another has missed the grant, Status may find no majority for a lock that is
 // held. Break may then return nil and leave the lock taken. When the failed node is back, Status may
-// need a few seconds to report the lock as held. Wait for that, and then call Break again with the
-// same token.
+// need a few seconds to report the lock as held. If it does, call Break again with the same token.
+// Do not wait without a limit, because the lock may have ended in the meantime.
 func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) error {
 	return l.eng.Break(ctx, name, t)
 }
