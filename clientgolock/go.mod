@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/fencelock/fencelock => ..
 
 require (
-	github.com/fencelock/fencelock v0.0.0-20261230181719-9b1bb757d516
+	github.com/fencelock/fencelock v0.0.0-20261230210617-27a6e18e9bda
 	github.com/stretchr/testify v1.11.1
 	k8s.io/apimachinery v0.34.3
 	k8s.io/client-go v0.34.3
