@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
@@ -33,10 +34,25 @@ func TestArgumentsOfTheFenceMayBeReused(t *testing.T) {
 		}
 		return nil
 	})
+	other := testargs.Name()
+	testargs.RunFence(t, testargs.Name(), func(ctx context.Context, name string, token fencelock.Token) error {
+		names, tokens, keys := []string{name, other}, []fencelock.Token{token, 1}, []string{"data"}
+		defer clear(names)
+		defer clear(tokens)
+		defer clear(keys)
+		_, failure := f.GetAll(ctx, names, tokens, keys...)
+		return failure
+	})
 	read := func(key string) string { return c.Get(t.Context(), "data/"+key).Val() }
 	testargs.RunWrites(t, testargs.Name(), testargs.Store{
 		Write: func(ctx context.Context, buf *testargs.Buffer, key string, token fencelock.Token, value string) error {
 			return f.Set(ctx, buf.String(key), token, buf.String("data/"+key), buf.String(value))
+		},
+		Read: read,
+	})
+	testargs.RunWrites(t, testargs.Name(), testargs.Store{
+		Write: func(ctx context.Context, buf *testargs.Buffer, key string, token fencelock.Token, value string) error {
+			return f.SetEx(ctx, buf.String(key), token, buf.String("data/"+key), buf.Bytes(value), time.Hour)
 		},
 		Read: read,
 	})

@@ -81,9 +81,12 @@ func TestCluster(t *testing.T) {
 			require.NoError(t, f.Set(long(t), name, 2, key, i))
 			stale(t, f.Set(long(t), name, 1, key, "late"), 1, 2)
 			require.Equal(t, fmt.Sprint(i), c.Node(key).Do("GET", key))
+			require.NoError(t, f.SetEx(long(t), name, 2, key, i, time.Hour))
+			require.Positive(t, c.Node(key).Do("PTTL", key))
 		}
 		require.NoError(t, f.Set(long(t), "{user:7}:a", 1, "{user:7}:b", "x"), "the tag of the name counts")
 		require.ErrorContains(t, f.Set(long(t), "order:1", 3, "total", "x"), "total")
+		require.ErrorContains(t, f.SetEx(long(t), "order:1", 3, "total", "x", time.Hour), "total")
 		require.NoError(t, f.Admit(long(t), "order:1", 2), "nothing was sent")
 	})
 

@@ -151,6 +151,11 @@ func TestHooksGetTheContextOfEachCallOfAFence(t *testing.T) {
 		ctx := context.WithValue(bulk(t), tenantKey{}, tenant)
 		for range jobs {
 			err = errors.Join(err, addTen(ctx, l, f, tenant+"account", "total"), f.Admit(ctx, "other", 1))
+			err = errors.Join(err, f.SetEx(ctx, "other", 1, "session", tenant, day))
+			value, failure := onlyValue(f.GetAll(ctx, []string{"other"}, []fencelock.Token{1}, "session"))
+			if value != tenant {
+				return errors.Join(err, failure, fmt.Errorf("%s has read %v", tenant, value))
+			}
 		}
 		return err
 	})())
@@ -222,6 +227,8 @@ func TestACancelledCallCountsUntilTheClientHasReturned(t *testing.T) {
 	requireUnsent(t, func(ctx context.Context) error { return f.Set(ctx, "n", 9, "unsent", 1) })
 	requireUnsent(t, func(ctx context.Context) error { return f.Get(ctx, "n", 9, "data").Err() })
 	requireUnsent(t, func(ctx context.Context) error { return f.Admit(ctx, "n", 9) })
+	requireUnsent(t, func(ctx context.Context) error { return f.SetEx(ctx, "n", 9, "unsent", 1, day) })
+	requireUnsent(t, func(ctx context.Context) error { return getAll(ctx, f, "n", 9, "data") })
 	g.open()
 	require.Equal(t, goredis.Nil, f.Get(long(t), "n", 1, "unsent").Err(), "token 9 has not arrived")
 }

@@ -72,9 +72,11 @@ func (c unmappedCluster) MasterForKey(context.Context, string) (*goredis.Client,
 
 func TestTheTimeToFailDoesNotGrowWithTheQueueOfAFence(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ write, fenceEach, cluster bool }{
+	for name, c := range map[string]struct{ write, setEx, getAll, fenceEach, cluster bool }{
 		"reads":                 {},
 		"writes of one holder":  {write: true},
+		"SetEx":                 {setEx: true},
+		"GetAll":                {getAll: true},
 		"a Fence for each call": {fenceEach: true},
 		"no slot map":           {cluster: true},
 		"writes, no slot map":   {cluster: true, write: true},
@@ -92,6 +94,10 @@ func TestTheTimeToFailDoesNotGrowWithTheQueueOfAFence(t *testing.T) {
 					switch {
 					case c.write:
 						return f.Set(t.Context(), "n", 1, "{n}:data", 1)
+					case c.setEx:
+						return f.SetEx(t.Context(), "n", 1, "{n}:data", 1, time.Hour)
+					case c.getAll:
+						return getAll(t.Context(), f, "n", 1, "{n}:data")
 					case c.fenceEach:
 						return newFence(t, client).Admit(t.Context(), "n", 1)
 					}

@@ -25,6 +25,10 @@ func TestAKeyMayEqualItsName(t *testing.T) {
 		s.Do("SET", "n", value, "EX", "600")
 		require.Equal(t, value, f.Get(ctx, "n", token, "n").Val())
 		require.NoError(t, f.Set(ctx, "n", token, "n", value), value)
+		require.NoError(t, f.SetEx(ctx, "n", token, "n", value, time.Hour), value)
+		values, err := f.GetAll(ctx, []string{"a", "n"}, []fencelock.Token{1, token}, "a", "n")
+		require.NoError(t, err)
+		require.Equal(t, []any{nil, value}, values)
 	}
 	s.Do("SET", "n", s.Do("GET", "fencelock/n").(string))
 	require.NoError(t, f.Set(ctx, "n", token, "n", "x"), "without a TTL, it is no lock")
@@ -55,6 +59,9 @@ func TestALockAtTheKeyIsNeitherReadNorOverwritten(t *testing.T) {
 	for _, name := range []string{"held", "shared", "kept", "redlock"} {
 		require.ErrorContains(t, f.Get(ctx, name, 1, name).Err(), "empty prefix", name)
 		require.ErrorContains(t, f.Set(ctx, name, 1, name, "x"), "empty prefix", name)
+		require.ErrorContains(t, f.SetEx(ctx, name, 1, name, "x", time.Hour), "empty prefix", name)
+		_, err = f.GetAll(ctx, []string{"a", name}, []fencelock.Token{1, 1}, "count", name)
+		require.ErrorContains(t, err, "empty prefix", name)
 		_, err = f.DoAll(ctx, []string{"a", name}, []fencelock.Token{1, 1}, countUp, []string{"count", name})
 		require.ErrorContains(t, err, "empty prefix", name)
 		require.Positive(t, s.Do("PTTL", name), name)

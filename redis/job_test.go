@@ -49,6 +49,8 @@ func TestConcurrentFencedJobsLoseNoUpdate(t *testing.T) {
 						assert.NoError(t, addTen(ctx, l, f, name, name+":total"))
 						assert.NoError(t, addTen(ctx, l, f, name, fmt.Sprint(name, ":new:", i)))
 						assert.ErrorIs(t, f.Set(ctx, name, 1, name+":total", 0), fencelock.ErrStale)
+						assert.ErrorIs(t, f.SetEx(ctx, name, 1, name+":total", 0, day), fencelock.ErrStale)
+						assert.ErrorIs(t, getAll(ctx, f, name, 1, name+":total"), fencelock.ErrStale)
 						if t.Failed() {
 							return
 						}
@@ -95,7 +97,10 @@ func TestAKeyIsMissingOnlyIfTheServerSaysSo(t *testing.T) {
 
 	for name, f := range map[string]*redis.Fence{"own dialer": asking, "Sentinel": newFence(t, failover)} {
 		_, doErr := f.Do(long(t), "n", 1, `redis.call('DEL', KEYS[1])`, []string{"total"})
-		for _, err := range []error{doErr, f.Get(long(t), "n", 1, "total").Err()} {
+		for _, err := range []error{
+			doErr, f.Get(long(t), "n", 1, "total").Err(),
+			getAll(long(t), f, "n", 1, "total"), f.SetEx(long(t), "n", 1, "total", 0, day),
+		} {
 			assert.Error(t, err, name)
 			assert.NotErrorIs(t, err, goredis.Nil, name)
 		}
