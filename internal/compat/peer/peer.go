@@ -48,6 +48,9 @@ type Backend struct {
 	Migrate func(ctx context.Context) error
 	TxLock  func(ctx context.Context, name string) error
 
+	// Increment reads the key NAME:count through the fence, and writes it in a second call.
+	Increment func(ctx context.Context, name string, t fencelock.Token) error
+
 	// Write and Read are for the fences that keep the data, too.
 	Write func(ctx context.Context, r Request) error
 	Read  func(ctx context.Context, name string) (string, error)
@@ -75,6 +78,7 @@ const (
 	Upload     Op = "upload" // like Put, but in the way for large values if there is one
 	Get        Op = "get"
 	TxLock     Op = "txlock" // in a transaction that ends at once
+	Increment  Op = "increment"
 )
 
 // Request is one operation.
@@ -200,6 +204,8 @@ func (p *Peer) do(ctx context.Context, r Request) (fencelock.Token, error) {
 		return 0, p.backend.Fence(ctx, r.Name, r.Token, r.Op == WriteOnce)
 	case Put, Upload:
 		return 0, p.backend.Write(ctx, r)
+	case Increment:
+		return 0, p.backend.Increment(ctx, r.Name, r.Token)
 	case TxLock:
 		return 0, p.backend.TxLock(ctx, r.Name)
 	case Next:

@@ -92,6 +92,7 @@ func (b *backend) storeInRedis(client redis.Client) error {
 		_, failed := fence.Strict().Do(ctx, name, t, "return 1", nil)
 		return failed
 	}
+	b.countInRedis(fence)
 	b.Tokens, err = redis.NewTokens(client, b.opts...)
 	return err
 }
