@@ -67,7 +67,7 @@ test-go-redis: short-servers
 # fails. The nightly workflow has a job for each. Needs micromamba.
 LONG := long-lint long-sql long-mysql long-redis long-consensus long-compat long-cas long-s3 \
 	long-kube long-mongo long-rest long-torture torture-mustfail fuzz other-redis other-pg other-mysql \
-	clients-redis-1 clients-redis-2 clients-rest test-newest test-release
+	mysql-group clients-redis-1 clients-redis-2 clients-rest test-newest test-release
 .PHONY: $(LONG) print-long
 test-long:
 	@failed=; for part in $(LONG); do \
@@ -122,6 +122,11 @@ test-other-servers: other-redis other-pg other-mysql
 other-redis other-pg other-mysql: export FENCELOCK_TEST_REQUIRE = 1
 other-redis other-pg other-mysql: servers
 	@scripts/test-other-servers $(@:other-%=%) -short
+
+# A replication group of two primaries, on MySQL 8.0 and on the newest MySQL. Needs micromamba.
+mysql-group: export FENCELOCK_TEST_REQUIRE = 1
+mysql-group: servers
+	@scripts/test-other-servers mysql-group
 
 # Installs each published module of the last commit, as a user would, and upgrades only the root.
 test-release:

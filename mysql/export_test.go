@@ -2,9 +2,17 @@ package mysql
 
 import (
 	"context"
+	"database/sql"
+	"weak"
 
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
 // CloseIdle closes the sessions and statements that l keeps for the next lock.
 func CloseIdle(ctx context.Context, l *Locker) error { return l.driver.(lease.Idler).Idle(ctx) }
+
+// KnowsPool reports whether the registry of replication groups has an answer for a pool.
+func KnowsPool(pool weak.Pointer[sql.DB]) bool {
+	_, known := groupPools.Load(pool)
+	return known
+}

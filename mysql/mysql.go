@@ -12,7 +12,7 @@
 // [docs/mysql.md] lists the servers, settings and grants that they need.
 //
 //   - [NewLease]: a row says who has the lock and until when. The lock needs no connection of its own, so this kind suits
-//     many locks, proxies and poolers. Choose it unless you have a reason not to.
+//     many locks. Choose it unless you have a reason not to.
 //   - [NewAdvisory]: GET_LOCK, on a separate connection for each lock. The server frees the lock as soon as the connection of a
 //     dead holder ends.
 //   - [NewRow]: like NewAdvisory, but a [TxLock] and the lock exclude each other.
@@ -44,7 +44,7 @@
 //
 // Behind ProxySQL, which we have not tested, give WithTxLock, WithFence, Prune, and a Locker with
 // autocommit=0 a pool of their own. They set user variables, which tie the connection to one host
-// group. A later read for another host group fails with error 9006.
+// group. A later read for another host group can then fail with error 9006.
 //
 // [docs/mysql.md]: https://github.com/fencelock/fencelock/blob/main/docs/mysql.md
 package mysql

@@ -28,8 +28,8 @@ func NewTokens(db *sql.DB, opts ...fencelock.Option) (*Tokens, error) {
 }
 
 // NewOptimisticTokens returns a source that locks no row between two statements. Next reads the counter, and changes it if
-// nobody else has changed it in the meantime. Otherwise it tries again until ctx ends. This suits databases that soon end
-// statements that wait for a row lock, as distributed ones do. It uses the same counters as NewTokens.
+// nobody else has changed it in the meantime. Otherwise it tries again until ctx ends. It is meant for servers that soon end
+// statements that wait for a row lock. It uses the same counters as NewTokens.
 func NewOptimisticTokens(db *sql.DB, opts ...fencelock.Option) (*Tokens, error) {
 	return newTokens("NewOptimisticTokens", db, opts, (*Tokens).nextOptimistic)
 }
