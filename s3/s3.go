@@ -11,8 +11,8 @@
 // adds the findings "conditions" and "rights". All processes must use one bucket, never a replica.
 //
 // The package is tested against gofakes3, and by make test-long also against SeaweedFS 4.18. It has
-// not run against Amazon S3 itself. See [docs/s3.md] for the servers that are safe, the IAM actions
-// and the costs.
+// not run against Amazon S3 itself. See [docs/s3.md] for the servers that are unsafe, the IAM
+// actions and the costs.
 //
 // These are the requests that you pay for:
 //
