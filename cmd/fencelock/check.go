@@ -117,7 +117,7 @@ const (
 
 // finding returns the lines for f, without secrets.
 func (o *output) finding(f fencelock.Finding) string {
-	message, fix := o.hide(f.Message), ""
+	message, fix := o.describe(f.Message), ""
 	if f.Fix != "" {
 		fix = o.hide(f.Fix)
 	}
