@@ -93,6 +93,9 @@ type Lock interface {
 	// The first two results are final, and further calls return the same. After any other error, a
 	// further call waits for the result.
 	//
+	// Release waits for the server's reply for about two fifths of the TTL, and for at most 15 s.
+	// The Locker's Close waits for a release that goes on in the background.
+	//
 	// If ctx has already ended, Release still sends its request to the server before it returns. It
 	// then returns within 100 ms.
 	//

@@ -21,6 +21,9 @@ import (
 // the first eight bytes of the SHA-256 of prefix and name. If the pool connects through a pooler in transaction mode,
 // Acquire fails.
 //
+// The locks belong to the whole database. Give users that must not block each other, such as
+// staging and production, different values of fencelock.Prefix.
+//
 // A proxy that closes idle connections can end a lock if its idle timeout is below a third of the
 // TTL. The TTL is the idle_session_timeout of the connection, so it can be at most 24 days.
 //
