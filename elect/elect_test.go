@@ -262,6 +262,21 @@ func TestAStaleLeaderAsksForAGreaterToken(t *testing.T) {
 	})
 }
 
+// No later attempt can get a token that the fence accepts, so trying on would hide the fault.
+func TestRunGivesUpIfTheFenceIsMoreThanADayAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		fence := mem.NewFence()
+		seen := fencelock.Token(time.Now().Add(48 * time.Hour).UnixMicro())
+		require.NoError(t, fence.Admit(ctx, "a", seen))
+		lead := func(ctx context.Context, token fencelock.Token) error {
+			return fence.Admit(ctx, "a", token)
+		}
+		require.ErrorIs(t, New(open(t, mem.NewServer()), "a").Run(ctx, lead), fencelock.ErrRegressed)
+	})
+}
+
 // Five processes, and twelve times something happens to the leader. The time is simulated, so
 // IsLeader is compared at each millisecond.
 func TestThereIsOneLeaderAtATime(t *testing.T) {
