@@ -25,6 +25,8 @@ func isWrite(text string) bool {
 	return strings.HasPrefix(text, "INSERT") || strings.HasPrefix(text, "UPDATE")
 }
 
+func isTake(text string) bool { return isWrite(text) && strings.Contains(text, "lease_token") }
+
 func TestLeasesAndTokensRepeatAStatementAfterAConflictInAGroup(t *testing.T) {
 	t.Parallel()
 	for _, conflict := range []error{groupRefused, groupDeadlock} {
@@ -53,7 +55,7 @@ func TestAGrantThatAGroupHasNotConfirmedIsUndone(t *testing.T) {
 	db, sp := spyOn(t, s.DSN())
 	var left atomic.Bool
 	sp.set(func(_ *spyConn, text string, send func() error) error {
-		if isTake := isWrite(text) && strings.Contains(text, "lease_token"); !isTake {
+		if !isTake(text) {
 			return send()
 		}
 		if left.Swap(true) {
@@ -67,6 +69,34 @@ func TestAGrantThatAGroupHasNotConfirmedIsUndone(t *testing.T) {
 	_, err := open(t, mysql.NewLease, db, fencelock.TTL(time.Hour)).TryAcquire(long(t), "n")
 	require.ErrorContains(t, err, "read-only")
 	cycle(t, open(t, mysql.NewLease, dial(t, s.DSN())), "n")
+}
+
+func TestWithFenceRepeatsAnAdmissionThatAnotherNodeHasRolledBack(t *testing.T) {
+	t.Parallel()
+	db, sp := spyOn(t, database(t).DSN())
+	var refused atomic.Bool
+	sp.set(func(_ *spyConn, text string, send func() error) error {
+		if isWrite(text) && !refused.Swap(true) {
+			return groupDeadlock
+		}
+		return send()
+	})
+	require.NoError(t, mysql.WithFence(long(t), db, "n", 7, nothing))
+	require.ErrorIs(t, mysql.WithFence(long(t), db, "n", 6, nothing), fencelock.ErrStale)
+}
+
+func TestALeaseThatAGroupKeepsRefusingNamesTheLikelyCause(t *testing.T) {
+	t.Parallel()
+	db, sp := spyOn(t, database(t).DSN())
+	sp.set(func(_ *spyConn, text string, send func() error) error {
+		if isTake(text) {
+			return groupRefused
+		}
+		return send()
+	})
+	_, err := open(t, mysql.NewLease, db, fencelock.TTL(time.Hour)).TryAcquire(long(t), "n")
+	require.ErrorIs(t, err, groupRefused)
+	require.ErrorContains(t, err, "lags behind")
 }
 
 // With Wait, the call commits the row of a new name before it locks it.
