@@ -66,6 +66,11 @@ func TestARefusedLoginToPostgresNamesItsLikelyCause(t *testing.T) {
 	server.Exec("CREATE ROLE job LOGIN PASSWORD 'zqzq'")
 	requireHintOnlyForWrappedPasswords(t, "postgres://job:PASSWORD@"+server.Addr()+"/fencelock")
 	requireHintOnlyForWrappedPasswords(t, "postgres://job@"+server.Addr()+"/fencelock?password=PASSWORD")
+
+	env := append(on("postgres://job@"+server.Addr()+"/fencelock"), "PGPASSWORD=zqzq\n")
+	_, _, stderr := fence(t, env, "status", "--name", "x").wait()
+	require.Contains(t, stderr, wrappedPasswordHint)
+	require.NotContains(t, stderr, "zqzq")
 }
 
 // readableDir returns a folder that a server can read, although it runs as another user.
@@ -108,7 +113,8 @@ func TestASentinelThatNamesNoPrimaryIsNotCalledUnreachable(t *testing.T) {
 	admin := goredis.NewClient(&goredis.Options{Addr: sentinel, ReadTimeout: patience})
 	defer admin.Close()
 	require.NoError(t, admin.Do(testlock.Long(t), "ACL", "SETUSER", "default", ">zqzq").Err())
-	for _, query := range []string{"", "?sentinel_password=zqzqzq"} {
+	// A mask in the hint would give the last of these passwords away.
+	for _, query := range []string{"", "?sentinel_password=zqzqzq", "?sentinel_password=master"} {
 		_, stderr = status(sentinel + "/main" + query)
 		require.Contains(t, stderr, hint)
 	}
