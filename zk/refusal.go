@@ -23,10 +23,12 @@ import (
 // Each call for the name can leave a node, so the requests would otherwise grow with the calls.
 const refusalPause = 500 * time.Millisecond
 
-// retry says which refused deletion in a queue was repeated last, and when.
-type retry struct {
-	attempt *attempt
-	sent    time.Time
+// refusal says that the server refuses deletions in a queue. It is dropped when one succeeds.
+type refusal struct {
+	since time.Time
+
+	retried   *attempt // whose deletion was repeated last
+	retriedAt time.Time
 }
 
 // mayRetryRemoval returns gozk.ErrNoAuth if a has to wait for the end of refusalPause. The
@@ -34,41 +36,45 @@ type retry struct {
 func (d *driver) mayRetryRemoval(a *attempt) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if a.refusedSince.IsZero() || a.session.Err() != nil {
+	r := d.refusals[a.queue]
+	if r == nil || !a.refused || a.session.Err() != nil {
 		return nil
 	}
-	if last := d.lastRetry[a.queue]; last.attempt != a && time.Since(last.sent) < refusalPause {
+	if r.retried != a && time.Since(r.retriedAt) < refusalPause {
 		return gozk.ErrNoAuth
 	}
-	d.lastRetry[a.queue] = retry{a, time.Now()}
+	r.retried, r.retriedAt = a, time.Now()
 	return nil
 }
 
-// afterRefusal returns the result of a removal that the server has refused.
-func (d *driver) afterRefusal(ctx context.Context, a *attempt, refusal error) error {
+// afterRefusal returns the result of a removal that the server has refused with err.
+func (d *driver) afterRefusal(ctx context.Context, a *attempt, err error) error {
 	if !d.endSessionIfDue(a) {
-		return refusal
+		return err
 	}
-	return lease.Final(errors.Join(refusal, a.session.Close(ctx)))
+	return lease.Final(errors.Join(err, a.session.Close(ctx)))
 }
 
-// endSessionIfDue ends the session of an attempt whose removal was refused, if the rules above
-// allow that. It keeps d.mu locked until then, so that no attempt becomes a holder in between.
-func (d *driver) endSessionIfDue(refused *attempt) (ended bool) {
+// endSessionIfDue records that the removal of a was refused, and ends the session if the rules
+// above allow that. It keeps d.mu locked until then, so that no attempt becomes a holder meanwhile.
+func (d *driver) endSessionIfDue(a *attempt) (ended bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if refused.refusedSince.IsZero() {
-		refused.refusedSince = time.Now()
+	if a.session != d.session { // it has been closed already
+		return true
 	}
-	s := refused.session
-	spareWaiters := time.Since(refused.refusedSince) < validFor(s)
-	for _, a := range d.attempts {
-		if a.session == s && (a.hasLock() || spareWaiters && a.state != removing) {
+	a.refused = true
+	if d.refusals[a.queue] == nil {
+		d.refusals[a.queue] = &refusal{since: time.Now()}
+	}
+	spareWaiters := time.Since(d.refusals[a.queue].since) < a.session.Timeout()
+	for _, other := range d.attempts {
+		if other.hasLock() || spareWaiters && other.state != removing {
 			return false
 		}
 	}
-	s.End()
-	d.refused = s
+	a.session.End()
+	d.refused = a.session
 	return true
 }
 

@@ -58,7 +58,7 @@ func TestRunExitsIfZooKeeperRefusesTheRelease(t *testing.T) {
 	prefix := "refused-" + rand.Text() + "/"
 	container := "/" + prefix + "x"
 	stderr := exitsAfterRefusal(t, "zk://"+z.Addr(), prefix, func() {
-		_, err := admin.SetACL(container, gozk.WorldACL(gozk.PermAll&^gozk.PermDelete), -1)
+		_, err = admin.SetACL(container, gozk.WorldACL(gozk.PermAll&^gozk.PermDelete), -1)
 		require.NoError(t, err)
 	})
 	require.Contains(t, stderr, gozk.ErrNoAuth.Error())
