@@ -23,7 +23,8 @@ import (
 // Each call for the name can leave a node, so the requests would otherwise grow with the calls.
 const refusalPause = 500 * time.Millisecond
 
-// refusal says that the server refuses deletions in a queue. It is dropped when one succeeds.
+// refusal says that the server refuses deletions in a queue. It is dropped as soon as one of the
+// refused attempts is forgotten.
 type refusal struct {
 	since time.Time
 
@@ -32,7 +33,7 @@ type refusal struct {
 }
 
 // mayRetryRemoval returns gozk.ErrNoAuth if a has to wait for the end of refusalPause. The
-// permission to delete belongs to the container, so one answer holds for all nodes in it.
+// permission to delete belongs to the container, so one answer usually holds for all nodes in it.
 func (d *driver) mayRetryRemoval(a *attempt) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
