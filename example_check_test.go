@@ -30,7 +30,8 @@ func ExampleChecker() {
 		return errors.Join(failures...) // do not start unless this is nil
 	}
 
-	ctx, locker, log := context.Background(), newLocker(mem.NewServer()), slog.New(slog.DiscardHandler)
+	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
+	ctx, log := context.Background(), slog.New(slog.DiscardHandler)
 	defer locker.Close(ctx)
 	fmt.Println(checkLocks(ctx, locker, log))
 	locker.Link().Cut()

@@ -17,7 +17,8 @@ import (
 // A job hangs and ignores its ctx. Its caller gives it up, and the fence refuses its late write.
 // Without a fence, end the process instead, or that write can undo the next holder's work.
 func ExampleWithLock_workThatHangs() {
-	ctx, locker, fence := context.Background(), newLocker(mem.NewServer()), mem.NewFence()
+	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
+	ctx, fence := context.Background(), mem.NewFence()
 	defer locker.Close(ctx)
 	write := func(ctx context.Context, token fencelock.Token) error {
 		return fence.Write(ctx, "report", token, func() error { return nil })

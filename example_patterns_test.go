@@ -12,7 +12,8 @@ import (
 )
 
 func ExampleLister() {
-	ctx, locker := context.Background(), newLocker(mem.NewServer(), fencelock.Holder("web-3"))
+	locker, _ := mem.New(mem.NewServer(), fencelock.Holder("web-3"))
+	ctx := context.Background()
 	defer locker.Close(ctx)
 	for _, name := range []string{"orders/7", "report"} {
 		if _, err := locker.Acquire(ctx, name); err != nil {
@@ -57,11 +58,13 @@ func ExampleMinHold_backgroundJob() {
 		return errors.Join(err, locker.Break(ending, "export/7", token))
 	}
 
-	web, worker := newLocker(server), newLocker(server)
+	web, _ := mem.New(server) // in production, New of another backend
+	otherWeb, _ := mem.New(server)
+	worker, _ := mem.New(server)
 	fmt.Println(request(web), web.Close(ctx))
-	fmt.Println(errors.Is(request(newLocker(server)), fencelock.ErrHeld))
+	fmt.Println(errors.Is(request(otherWeb), fencelock.ErrHeld))
 	fmt.Println(job(ctx, worker, <-jobs))
-	fmt.Println(request(newLocker(server)))
+	fmt.Println(request(otherWeb))
 
 	cancelled, cancel := context.WithCancel(ctx)
 	cancel()
@@ -76,7 +79,8 @@ func ExampleMinHold_backgroundJob() {
 
 // At most twenty callers, in all processes together, ask a service at the same time.
 func Example_semaphore() {
-	ctx, locker := context.Background(), newLocker(mem.NewServer())
+	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
+	ctx := context.Background()
 	ask := func(context.Context, fencelock.Token) error { return nil }
 
 	err := fencelock.WithLock(ctx, semaphore.New(locker, 20), "geocoder", ask)

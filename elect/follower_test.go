@@ -1,4 +1,4 @@
-package fencelock_test
+package elect
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/elect"
 	"github.com/fencelock/fencelock/mem"
 )
 
@@ -33,7 +32,7 @@ func watchLeader(ctx context.Context, locker fencelock.Inspector, changed func(l
 func TestAFollowerLearnsWhoLeads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, leaders := mem.NewServer(), make(chan string, 10)
-		go watchLeader(t.Context(), newLocker(server), func(leader string) { leaders <- leader })
+		go watchLeader(t.Context(), open(t, server), func(leader string) { leaders <- leader })
 		news := func() (all []string) {
 			time.Sleep(3 * time.Second)
 			for len(leaders) > 0 {
@@ -43,9 +42,8 @@ func TestAFollowerLearnsWhoLeads(t *testing.T) {
 		}
 		candidate := func(address string) (resign func()) {
 			ctx, cancel := context.WithCancel(t.Context())
-			locker := newLocker(server, fencelock.Holder(address))
-			t.Cleanup(func() { locker.Close(context.Background()) })
-			go elect.New(locker, "scheduler").Run(ctx, func(ctx context.Context, _ fencelock.Token) error {
+			locker := open(t, server, fencelock.TTL(time.Minute), fencelock.Holder(address))
+			go New(locker, "scheduler").Run(ctx, func(ctx context.Context, _ fencelock.Token) error {
 				<-ctx.Done()
 				return context.Cause(ctx)
 			})

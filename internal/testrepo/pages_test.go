@@ -1,4 +1,4 @@
-package fencelock_test
+package testrepo
 
 import (
 	"io/fs"
@@ -18,6 +18,7 @@ import (
 // pages returns the text of every Markdown page, by file name.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
+	enterRoot(t)
 	texts := map[string]string{}
 	for _, pattern := range []string{"*.md", "docs/*.md", "redlock/*.md", "examples/*.md", "examples/*/*.md", ".github/*.md", ".github/*/*.md"} {
 		files, err := filepath.Glob(pattern)
@@ -81,6 +82,7 @@ func quotes(block, file string) bool {
 // goFiles returns the normalized text of every Go file, by file name.
 func goFiles(t *testing.T) map[string]string {
 	t.Helper()
+	enterRoot(t)
 	code := map[string]string{}
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		switch {

@@ -1,4 +1,4 @@
-package fencelock_test
+package testrepo
 
 import (
 	"bytes"
@@ -86,6 +86,7 @@ func (p listed) within() string {
 // path.
 func list(t *testing.T) map[string]listed {
 	t.Helper()
+	enterRoot(t)
 	packages, err := listOnce()
 	if err != nil {
 		t.Fatal(err)
@@ -228,6 +229,7 @@ func TestDependenciesOfTheCommand(t *testing.T) {
 
 // go install …@latest refuses a module whose go.mod has a replace or exclude directive.
 func TestTheCommandCanBeInstalled(t *testing.T) {
+	enterRoot(t)
 	text, err := os.ReadFile("go.mod")
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package fencelock_test
+package testrepo
 
 import (
 	"os"
@@ -11,6 +11,7 @@ import (
 )
 
 func TestTheReferenceSaysWhereEachOptionIsAllowed(t *testing.T) {
+	enterRoot(t)
 	page, err := os.ReadFile("docs/reference.md")
 	require.NoError(t, err)
 	for f := range option.Common {
