@@ -86,7 +86,8 @@ func ExampleNew() {
 // The data is in etcd, too: the read admits the token, and the write counts only if no later
 // holder has been admitted meanwhile.
 func ExampleFence() {
-	client, err := dial(members) // as in the example of New
+	// In production, add the settings from the example of New.
+	client, err := clientv3.New(clientv3.Config{Endpoints: members})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -125,7 +126,8 @@ func ExampleFence() {
 
 // A transaction of one's own, with the fence's comparisons added to it.
 func ExampleFence_Txn() {
-	client, err := dial(members) // as in the example of New
+	// In production, add the settings from the example of New.
+	client, err := clientv3.New(clientv3.Config{Endpoints: members})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -150,7 +152,8 @@ func ExampleFence_Txn() {
 }
 
 func ExampleNewTokens() {
-	client, err := dial(members) // as in the example of New
+	// In production, add the settings from the example of New.
+	client, err := clientv3.New(clientv3.Config{Endpoints: members})
 	if err != nil {
 		log.Fatal(err)
 	}
