@@ -205,8 +205,11 @@ COMPARED = $(lastword $(shell scripts/releases))
 api:
 	@scripts/check-api '$(filter $(LINTED),$(shell scripts/published))' '$(COMPARED)'
 
-# The library must build for macOS and Windows, and the command for macOS.
+# The library must build for macOS and Windows, and the command for macOS. The tests of mem
+# run the engine with 32 bits, which Linux on amd64 can do without an emulator.
 cross:
+	GOOS=linux GOARCH=386 go build ./...
+	[ "$$(go env GOOS)/$$(go env GOARCH)" != linux/amd64 ] || GOARCH=386 go test -short -vet=off ./mem
 	GOOS=darwin go build $$(go list ./... | grep -v /internal/)
 	GOOS=windows go build $$(go list ./... | grep -v -e /internal/ -e /cmd/)
 

@@ -65,6 +65,7 @@ func quoteName(s string) string { return "`" + strings.ReplaceAll(s, "`", "``") 
 
 // rename puts the names of the tables into schema.sql, or into a step of Migrate.
 func (t tables) rename(text string) string {
+	text = strings.ReplaceAll(text, "\r\n", "\n") // git may have given a vendored file CRLF
 	return strings.NewReplacer("`fencelock_locks`", t.locks, "`fencelock_rows`", t.rows, "`fencelock_fences`", t.fences).Replace(text)
 }
 

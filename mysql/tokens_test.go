@@ -167,7 +167,7 @@ func TestPruneForgetsOldNamesOnly(t *testing.T) {
 	old := s.Strings("SELECT COUNT(*) FROM fencelock_locks")[0]
 	token := cycle(t, l, "young")
 	held := acquire(t, l, "held")
-	s.Exec("UPDATE fencelock_locks SET token = token - ?, first_token = 0 WHERE lock_key = "+keyOf("held"), eightDays)
+	s.Exec("UPDATE fencelock_locks SET token = token - ?, first_token = 0 WHERE lock_key = "+keyOf("held"), int64(eightDays))
 	n, err := mysql.Prune(long(t), db)
 	require.NoError(t, err)
 	require.Equal(t, old, fmt.Sprint(n))

@@ -30,7 +30,7 @@ func TestMigrateKeepsTheGreaterToken(t *testing.T) {
 	require.NoError(t, err)
 	const huge = math.MaxInt64 - 1 // as a float, it is equal to its neighbours
 	ahead := strconv.FormatInt(time.Now().Add(time.Hour).UnixMicro(), 10)
-	s.Do("HSET", oldFenceOf("behind"), "claimed", fmt.Sprint(huge), "written", "9")
+	s.Do("HSET", oldFenceOf("behind"), "claimed", fmt.Sprint(int64(huge)), "written", "9")
 	s.Do("HSET", oldFenceOf("ahead"), "claimed", "9", "written", "9")
 	s.Do("HSET", "{fencelock/x}:fencelock:", "c", ahead)
 	s.Do("SET", "{fencelock/x}:fencelock-token:", ahead)

@@ -2,6 +2,8 @@ package redisnode
 
 import (
 	"errors"
+	"io"
+	"net"
 	"slices"
 	"strings"
 
@@ -76,6 +78,14 @@ func IsFinal(err error) bool {
 
 // isReply reports whether a command that ended with err got a reply.
 func isReply(err error) bool { return err == nil || ServerText(err) != "" }
+
+// isHangUp reports whether err says that an open connection was closed or reset.
+func isHangUp(err error) bool {
+	if failed, ok := errors.AsType[*net.OpError](err); ok {
+		return failed.Op != "dial" && !failed.Timeout()
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
 
 // isServed reports whether a command that ended with err has found the server that has its keys.
 func isServed(err error) bool {

@@ -52,6 +52,14 @@ func TestMain(m *testing.M) {
 	Main(m)
 }
 
+// needsProc skips a test that looks for processes in /proc, which macOS does not have.
+func needsProc(t *testing.T) {
+	t.Helper()
+	if !exists("/proc/self/stat") {
+		t.Skip("needs the /proc of Linux")
+	}
+}
+
 func pidExists(pid int) bool {
 	state, _ := stat(fmt.Sprintf("/proc/%d/stat", pid))
 	return state != 0 && state != 'Z'

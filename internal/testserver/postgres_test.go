@@ -91,6 +91,7 @@ func TestPostgresSettingsWin(t *testing.T) {
 }
 
 func TestPausedPostgresAnswersNobodyUntilResume(t *testing.T) {
+	needsProc(t)
 	t.Parallel()
 	s := StartPostgres(t)
 	c := connectPostgres(t, s.URL()) // has a process of its own
@@ -110,6 +111,7 @@ func TestPausedPostgresAnswersNobodyUntilResume(t *testing.T) {
 }
 
 func TestKilledPostgresKeepsWhatWasCommitted(t *testing.T) {
+	needsProc(t)
 	t.Parallel()
 	for _, paused := range []bool{false, true} {
 		t.Run(fmt.Sprint("paused ", paused), func(t *testing.T) {
@@ -153,6 +155,7 @@ func TestKilledPostgresKeepsWhatWasCommitted(t *testing.T) {
 }
 
 func TestPostgresDiesWithItsTestProcess(t *testing.T) {
+	needsProc(t)
 	for _, how := range []string{"running", "paused"} {
 		dir := tempDir(t)
 		w := StartWorker(t, "postgres", PostgresProgram(t), dir, how)

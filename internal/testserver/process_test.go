@@ -47,6 +47,7 @@ func TestKilledWorkerIsGone(t *testing.T) {
 }
 
 func TestServersDieWithTheirTestProcess(t *testing.T) {
+	needsProc(t)
 	w := StartWorker(t, "parent", t.TempDir())
 	pid, err := strconv.Atoi(w.Line())
 	require.NoError(t, err)

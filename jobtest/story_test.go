@@ -1,0 +1,19 @@
+package jobtest_test
+
+import (
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+func TestTheStoryHasTheUsersLinesIfGoTestGetsFiles(t *testing.T) {
+	long(t)
+	test := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "testdata/nolock_test.go")
+	test.Env = append(test.Environ(), "REDIS_ADDR="+testserver.StartRedis(t).Addr())
+	output, err := test.CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(output), "on connection 1 at nolock_test.go:")
+}
