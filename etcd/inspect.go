@@ -108,7 +108,7 @@ func (d *driver) Break(ctx context.Context, key string, first fencelock.Token) e
 		if token, err := firstToken(holder.CreateRevision); err != nil || token != first {
 			return err
 		}
-		if isKept(holder) {
+		if isKept(holder) && holder.Lease != 0 { // a key from another cluster can lack its lease
 			return d.endKept(ctx, holder.Lease)
 		}
 		allowed = clientv3.Compare(clientv3.CreateRevision(string(holder.Key)), "=", holder.CreateRevision) // it may have been created again

@@ -31,3 +31,18 @@ func TestAReleaseSucceedsIfMinHoldEndsDuringIt(t *testing.T) {
 	require.NoError(t, lock.Release(long(t)))
 	require.Empty(t, queue(t, admin, t.Name()))
 }
+
+// etcdctl make-mirror copies keys without their leases, so only Break can end such a lock.
+func TestBreakEndsAKeptLockThatWasCopiedWithoutItsLease(t *testing.T) {
+	t.Parallel()
+	e := testserver.SharedEtcd(t)
+	l, admin, name := open(t, one(e)), client(t, e.Addr()), t.Name()
+	lock := acquire(t, l, name, fencelock.MinHold(time.Hour))
+	release(t, lock)
+	kept := queue(t, admin, name)[0]
+	_, err := admin.Put(long(t), string(kept.Key), string(kept.Value))
+	require.NoError(t, err)
+
+	require.NoError(t, l.Break(long(t), name, lock.Token()))
+	require.Empty(t, queue(t, admin, name))
+}

@@ -160,6 +160,7 @@ func TestNewAttemptsDoNotKeepARefusedReleaseAlive(t *testing.T) {
 	for what, refusal := range map[string]error{
 		"Permission": rpctypes.ErrGRPCPermissionDenied,
 		"Password":   rpctypes.ErrGRPCAuthFailed,
+		"NoUser":     rpctypes.ErrGRPCUserEmpty, // authentication has just been turned on
 	} {
 		t.Run(what, func(t *testing.T) {
 			var allowed atomic.Bool

@@ -206,6 +206,7 @@ func TestCheckKeepsItsFindingsIfAReplicaStopsAnswering(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	testlock.Findings(findings).Require(t, "failover", isOK, "waits for a replica")
 	require.ErrorContains(t, err, "#a-missing-replica")
+	require.ErrorContains(t, err, "disk may be full", "a full binary log makes commits hang in the same way")
 }
 
 func TestTheStepsForTheBinlogFormatKeepAReplicaRunning(t *testing.T) {

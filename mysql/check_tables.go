@@ -156,7 +156,8 @@ func (c *checker) triggers(ctx context.Context) (checkup.Answer, error) {
 		case errors.Is(err, errNoTokens):
 			return checkup.Warning(message+"a lease takes three round trips, and transaction locks and token sources fail", fix), nil
 		case err != nil && ctx.Err() != nil: // the server counts a silent replica as connected
-			return checkup.Answer{}, fmt.Errorf("%w while a write was waiting; a semi-synchronous replica may have stopped answering%s",
+			return checkup.Answer{}, fmt.Errorf("%w while a write was waiting; the server's disk may be full, "+
+				"or a semi-synchronous replica may have stopped answering%s",
 				err, checkup.Steps("docs/mysql.md#a-missing-replica"))
 		case err != nil:
 			return checkup.Answer{}, err

@@ -37,6 +37,20 @@ func TestSessionLocksRefuseClustersWithSeveralPrimaries(t *testing.T) {
 	cycle(t, open(t, styles["lease"], dial(t, s.DSN())), "n")
 }
 
+// In a planned change of primary, the new one takes writes while it applies those of the old one.
+func TestCheckAsksAGroupWithOnePrimaryToWaitForItsBacklog(t *testing.T) {
+	t.Parallel()
+	if testserver.SharedMySQL(t).IsMariaDB() {
+		t.Skip("only MySQL has Group Replication")
+	}
+	s := testserver.StartMySQL(t, "--plugin-load-add=group_replication.so",
+		"--group-replication-consistency=EVENTUAL")
+	migrate(t, s)
+	const setting = "group_replication_consistency=BEFORE_ON_PRIMARY_FAILOVER"
+	check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "cluster", isUnknown, "TxLock", setting)
+	check(t, mysql.NewLease, dial(t, s.DSN(), params(setting))).Require(t, "cluster", isOK)
+}
+
 func TestOnTwoNodesOfGalera(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")

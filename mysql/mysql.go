@@ -42,9 +42,12 @@
 // Every sql_mode and isolation level works, but see [Isolation] for SERIALIZABLE on MariaDB.
 // completion_type=CHAIN is refused, and autocommit=0 costs two more round trips for each statement.
 //
-// Behind ProxySQL, which we have not tested, give WithTxLock, WithFence, Prune, and a Locker with
-// autocommit=0 a pool of their own. They set user variables, which tie the connection to one host
-// group. A later read for another host group can then fail with error 9006.
+// Behind a proxy such as ProxySQL, connect as a user whose statements all go to the primary. If
+// ProxySQL sends reads to a replica, calls fail with error 9006. It also ignores a plain SET
+// wait_timeout, so that setting does not end a paused holder of [TxLock] or a [Fence].
+//
+// We have only read about Vitess, on which PlanetScale runs. Expect it to ignore our idle timeout,
+// and to leave your connection in READ COMMITTED after [WithTxLock].
 //
 // [docs/mysql.md]: https://github.com/fencelock/fencelock/blob/main/docs/mysql.md
 package mysql

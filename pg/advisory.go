@@ -27,9 +27,12 @@ import (
 // A proxy that closes idle connections can end a lock if its idle timeout is below a third of the
 // TTL. The TTL is the idle_session_timeout of the connection, so it can be at most 24 days.
 //
+// A pooler in session mode must reset each session with DISCARD ALL (pool_discard yes in Odyssey).
+// Otherwise its next client inherits the lock of a dead holder, and the name stays taken.
+//
 // A waiting writer blocks later requests for a shared lock. If its process is paused, they stay
 // blocked until its TTL has passed. A waiter can leave a harmless "lock timeout" in the server's
-// log.
+// log. One that gives up can leave a FATAL "terminating connection", because we end its session.
 func NewAdvisory(pool *pgxpool.Pool, opts ...fencelock.Option) (*Locker, error) {
 	return newSessions(advisoryLock, pool, opts)
 }

@@ -15,8 +15,8 @@ import (
 
 // Check tries the locks out, and looks at the server, the tables, the role's privileges and the
 // pooler; see [fencelock.Checker]. The ids of its findings are trial, latency, wake-up, pooler,
-// version, read-only, persistence, failover, pool, schemas, tables, rights and prune. It writes
-// nothing on a standby or a logical subscriber.
+// version, read-only, persistence, failover, cluster, pool, schemas, tables, rights and prune. It
+// writes nothing on a standby or a logical subscriber.
 //
 // It uses at most half of the pool's connections at a time. Outside the pool, it opens one connection
 // for leases, and about three for session locks. If the server is full, it waits for a connection.

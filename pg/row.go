@@ -21,7 +21,8 @@ import (
 //
 // What NewAdvisory says about connections, the TTL, the order, MinHold and poolers is also true here. As long as a
 // transaction is open, VACUUM cannot remove rows that were deleted after it began. So hold these locks for seconds or
-// minutes, not for hours.
+// minutes, not for hours. A new logical replication slot also waits for them, and so does CREATE
+// SUBSCRIPTION.
 func NewRow(pool *pgxpool.Pool, opts ...fencelock.Option) (*Locker, error) {
 	return newSessions(rowLock, pool, opts)
 }

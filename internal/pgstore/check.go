@@ -78,6 +78,7 @@ func (d *DB) Checkup(s SetUp, trial lease.Checkup) lease.Checkup {
 		{ID: "read-only", Ask: c.readOnly, LookUp: "look up whether the server is the primary"},
 		{ID: "persistence", Ask: c.persistence, LookUp: "look up whether fsync and full_page_writes are on"},
 		{ID: "failover", Ask: c.failover, LookUp: "look up in pg_stat_replication whether every standby is synchronous"},
+		{ID: "cluster", Ask: c.cluster, LookUp: "look up whether the database has the extension citus"},
 		checkup.Known("pool", c.pool()),
 		{ID: "schemas", Ask: c.schemas, LookUp: asOwner},
 		{ID: "rights", Ask: c.schemaRights, LookUp: asOwner},
