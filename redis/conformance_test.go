@@ -79,6 +79,12 @@ func TestFenceConformance(t *testing.T) {
 	locktest.RunFence(t, func(t testing.TB) fencelock.Fence { return newFence(t, dial(t, s.Addr())) })
 }
 
+func TestPrunableFenceConformance(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	locktest.RunFence(t, func(t testing.TB) fencelock.Fence { return newFence(t, dial(t, s.Addr()), prunable) })
+}
+
 func TestTokensConformance(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)

@@ -45,8 +45,8 @@ func ExampleFence_SetEx() {
 // fetcher gets a new value from a service.
 type fetcher func(ctx context.Context) (value string, validUntil time.Time, err error)
 
-// cached returns the value of a service. The fence keeps a record for each name forever, so there
-// is a name for each service, and not for each user or session.
+// cached returns the value of a service. The fence keeps a record for each name, so with a name for
+// each user or session, you also need Fence.Prune.
 func cached(
 	ctx context.Context, locker fencelock.Locker, fence *redis.Fence, service string, fetch fetcher,
 ) (string, error) {

@@ -37,9 +37,9 @@ func (f *Fence) read(ctx context.Context, claims claim.List, keys []string) ([]a
 	if err != nil {
 		return nil, err
 	}
-	script := admitScript
+	script := f.scripts().admit
 	if slices.ContainsFunc(keys, claims.Has) {
-		script = getNotLockScript
+		script = f.scripts().admitNotLock
 	}
 	tokens := make([]string, len(claims))
 	for i, c := range claims {

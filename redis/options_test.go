@@ -76,6 +76,10 @@ func TestOptionsAreRefusedWhereTheyMeanNothing(t *testing.T) {
 	}
 	_, err := redis.NewFence(client, redis.Retention(day))
 	require.ErrorContains(t, err, "Retention")
+	_, err = redis.NewFence(client, prunable, redis.RequireHashTags())
+	require.ErrorContains(t, err, "Prunable")
+	_, err = redis.New(client, prunable)
+	require.ErrorContains(t, err, "Prunable")
 	_, err = redis.New(client, redis.RequireHashTags())
 	require.ErrorContains(t, err, "RequireHashTags")
 }
@@ -145,17 +149,19 @@ func TestMemoryOfAFence(t *testing.T) {
 		t.Skip("long: make test-long runs it")
 	}
 	const names = 5000
-	s := testserver.StartRedis(t)
-	f, ctx := newFence(t, dial(t, s.Addr())), t.Context()
-	require.NoError(t, f.Set(ctx, "loads the script", 1, "data", "x"))
-	before := s.UsedMemory()
-	for i := range names {
-		require.NoError(t, f.Set(ctx, fmt.Sprintf("order:%08d", i), 1_800_000_000_000_000, "data", "x"))
+	for kind, opts := range map[string][]fencelock.Option{"by default": nil, "prunable": {prunable}} {
+		s := testserver.StartRedis(t)
+		f, ctx := newFence(t, dial(t, s.Addr()), opts...), t.Context()
+		require.NoError(t, f.Set(ctx, "loads the script", 1, "data", "x"))
+		before := s.UsedMemory()
+		for i := range names {
+			require.NoError(t, f.Set(ctx, fmt.Sprintf("order:%08d", i), 1_800_000_000_000_000, "data", "x"))
+		}
+		atFirst := (s.UsedMemory() - before) / names
+		stepClock(t, s, 6*time.Minute)
+		eventually(t, func() bool { return s.Do("DBSIZE") == int64(names+2) }, "only the fences and the data are left")
+		each := (s.UsedMemory() - before) / names
+		t.Logf("%s: %d bytes, and %d after 5 minutes", kind, atFirst, each)
+		require.Less(t, each, 300)
 	}
-	atFirst := (s.UsedMemory() - before) / names
-	stepClock(t, s, 6*time.Minute)
-	eventually(t, func() bool { return s.Do("DBSIZE") == int64(names+2) }, "only the fences and the data are left")
-	each := (s.UsedMemory() - before) / names
-	t.Logf("%d bytes, and %d after 5 minutes", atFirst, each)
-	require.Less(t, each, 300)
 }

@@ -26,6 +26,7 @@ const (
 const (
 	errorStale   = "STALE "
 	errorWritten = "WRITTEN "
+	errorPruned  = "FENCEPRUNED "
 )
 
 // The modes of the scripts. Those of acquire.lua are of the type waitMode.

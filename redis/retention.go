@@ -17,7 +17,7 @@ const (
 
 // Retention sets how long the server keeps the state of a name after its last grant or release. The
 // default is 10 minutes, and the minimum is a minute. Each name costs memory for that long. It is an
-// option for [New] and [NewTokens]; the records of a [Fence] never expire.
+// option for [New] and [NewTokens]. For the records of a [Fence], see [Prunable].
 //
 // Tokens rise without the state, too. A longer time lets Status show the last token of a free name
 // for longer, and is needed while older releases use the same names; see [docs/upgrading.md]. A state

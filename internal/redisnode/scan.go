@@ -19,6 +19,16 @@ var escapeGlob = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`,
 // from every master. As with SCAN, a key may come twice. An error is the last thing that it yields.
 // If timeout is not 0, it limits each request.
 func (n *Node) ScanStrings(ctx context.Context, prefix string, timeout time.Duration) iter.Seq2[[]string, error] {
+	return n.scan(ctx, escapeGlob.Replace(prefix)+"*", "string", timeout)
+}
+
+// ScanOwnHashes is ScanStrings for the hashes whose keys OwnKey returns for prefix and suffix. It
+// can also yield those of a longer prefix.
+func (n *Node) ScanOwnHashes(ctx context.Context, prefix, suffix string) iter.Seq2[[]string, error] {
+	return n.scan(ctx, OwnKey(escapeGlob.Replace(prefix), "*", "*"+suffix), "hash", 0)
+}
+
+func (n *Node) scan(ctx context.Context, pattern, kind string, timeout time.Duration) iter.Seq2[[]string, error] {
 	request := func(f func(context.Context) error) error {
 		if timeout == 0 {
 			return f(ctx)
@@ -40,10 +50,9 @@ func (n *Node) ScanStrings(ctx context.Context, prefix string, timeout time.Dura
 			yield(nil, err)
 			return
 		}
-		pattern := escapeGlob.Replace(prefix) + "*"
 		for _, m := range masters {
 			for cursor, more := uint64(0), true; more; more = cursor != 0 {
-				cmd := redis.NewScanCmd(ctx, nil, "scan", cursor, "match", pattern, "count", scanCount, "type", "string")
+				cmd := redis.NewScanCmd(ctx, nil, "scan", cursor, "match", pattern, "count", scanCount, "type", kind)
 				if err := request(func(ctx context.Context) error { return m.process(ctx, cmd) }); err != nil {
 					yield(nil, fmt.Errorf("SCAN: %w", err))
 					return

@@ -13,6 +13,7 @@ var printedLinks = []string{
 	"docs/consensus.md#a-full-database",
 	"docs/fencing.md#a-fixed-number-of-names",
 	"docs/fencing.md#deleting-data",
+	"docs/fencing.md#if-you-move-a-lock-to-another-server",
 	"docs/mistakes.md#a-pooled-ctx",
 	"docs/mistakes.md#two-spellings-of-an-id",
 	"docs/mistakes.md#work-that-hangs",
