@@ -220,3 +220,42 @@ func TestTheContextOfTheFunctionEndsBeforeTheFirstRelease(t *testing.T) {
 		return nil
 	}))
 }
+
+// forgetful is a Locker whose locks say Released after Release, even if they had expired before.
+type forgetful struct{ fencelock.Locker }
+
+func (f forgetful) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	lock, err := f.Locker.Acquire(ctx, name, opts...)
+	return &forgetfulLock{Lock: lock}, err
+}
+
+type forgetfulLock struct {
+	fencelock.Lock
+	released atomic.Bool
+}
+
+func (l *forgetfulLock) Release(ctx context.Context) error {
+	defer l.released.Store(true)
+	return l.Lock.Release(ctx)
+}
+
+func (l *forgetfulLock) Err() error {
+	if l.released.Load() {
+		return &fencelock.LostError{Name: l.Name(), Reason: fencelock.Released}
+	}
+	return l.Lock.Err()
+}
+
+func TestAForeignLockThatExpiresAfterTheFunctionIsNoLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		locker := newLocker(server, fencelock.TTL(3*time.Second))
+		err := fencelock.WithLocks(t.Context(), forgetful{locker}, numberedNames(5), func(context.Context, []fencelock.Token) error {
+			server.Pause()
+			return nil
+		})
+		server.Resume()
+		require.NoError(t, locker.Close(t.Context()))
+		require.NoError(t, err)
+	})
+}

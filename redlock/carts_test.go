@@ -20,6 +20,22 @@ func TestOverlappingCarts(t *testing.T) {
 	testlock.OverlappingCarts(t, func() fencelock.Locker { return dialWithoutTimeouts(t, nodes.addrs()) })
 }
 
+// A lock under such a name would take the place of the token counter or the queue of x.
+func TestACartRefusesAReservedNameInEachPlace(t *testing.T) {
+	t.Parallel()
+	l := dialWithoutTimeouts(t, start(t, 1).addrs())
+	for _, key := range ownKeys("x")[1:] {
+		reserved := strings.TrimPrefix(key, "fencelock/")
+		for _, others := range [][]string{{"~"}, {"a"}, {"a", "b", "c", "~"}} {
+			err := fencelock.WithLocks(t.Context(), l, append(others, reserved), func(ctx context.Context, _ []fencelock.Token) error {
+				_, failure := l.TryAcquire(ctx, "x")
+				return failure
+			})
+			require.ErrorContains(t, err, "reserved", others)
+		}
+	}
+}
+
 // busySource is a token source that counts the calls that overlap.
 type busySource struct {
 	fencelock.TokenSource

@@ -59,6 +59,7 @@ type waiter struct {
 	deadline time.Time       // when the wait ends, or zero if it has no limit
 	try      bool            // the call does not wait for a lock that is taken
 	oneShot  bool            // it also returns after an attempt that was neither granted nor refused
+	ownLimit bool            // the engine has set its Wait, and not the user
 	wasHeld  bool            // somebody is known to have had the lock, in an entry that may have been forgotten
 
 	abandoned bool // the ctx of the call has ended the wait

@@ -45,6 +45,7 @@ var _ interface {
 	fencelock.Lock
 	option.LossNotifier
 	option.Configured
+	option.BulkStarter[fencelock.Locker, fencelock.Lock, fencelock.Option]
 } = (*lock)(nil)
 
 // newLockLocked makes w the holder of a lease.

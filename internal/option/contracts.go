@@ -52,3 +52,22 @@ type Configured interface {
 	// LockerOptions returns the options that were given to the constructor of the Locker.
 	LockerOptions() Set
 }
+
+// Bulk acquires and releases the locks of one WithLocks. Each call handles as many of the first
+// items as it can, but at least one. The type parameters of Bulk and BulkStarter stand for the types
+// of package fencelock, which this package cannot import.
+type Bulk[Lock any] interface {
+	// Acquire returns the locks of a prefix of names, which are sorted, or the error for names[0].
+	// It waits for a name only while it holds no later one, so callers cannot deadlock.
+	Acquire(ctx context.Context, names []string) ([]Lock, error)
+
+	// Release releases a prefix of locks, and returns their results.
+	Release(ctx context.Context, locks []Lock) []error
+}
+
+// BulkStarter is a Lock whose Locker may have a Bulk.
+type BulkStarter[Locker, Lock, Option any] interface {
+	// Bulk reports false unless locker is Set.BulkFor, because a wrapper must see each call. The Bulk
+	// calls the engine directly, so the Acquire of such a Locker must do nothing else.
+	Bulk(locker Locker, opts []Option) (Bulk[Lock], bool)
+}

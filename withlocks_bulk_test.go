@@ -26,7 +26,7 @@ const roundTrip = 10 * time.Millisecond
 // newOverlappingLocker returns a distant Locker whose calls may overlap, as those of Redis do.
 func newOverlappingLocker(server *mem.Server, opts ...fencelock.Option) *mem.Locker {
 	locker := new(mem.Locker)
-	*locker = *newLocker(server, append(opts, func(s *option.Set) { s.ExtraCalls = option.NewExtraCalls(locker) })...)
+	*locker = *newLocker(server, append(opts, func(s *option.Set) { s.BulkFor = locker })...)
 	locker.Link().Delay(roundTrip)
 	return locker
 }
@@ -434,9 +434,9 @@ func TestGivingBackWaitsOnlyASecondForASilentServer(t *testing.T) {
 	})
 }
 
-func TestReleasesShareTheExtraCallsOfTheirLocker(t *testing.T) {
+func TestReleasesShareTheLimitOfTheirLocker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const callers, names = 20, 100
+		const callers, names, extraNames = 20, 100, 256
 		server := mem.NewServer()
 		locker, finish := newOverlappingLocker(server), make(chan struct{})
 		var all, holding sync.WaitGroup
@@ -453,30 +453,8 @@ func TestReleasesShareTheExtraCallsOfTheirLocker(t *testing.T) {
 		holding.Wait()
 		close(finish)
 		synctest.Wait()
-		require.Len(t, server.Held(), callers*names-callers-option.MaxExtraCalls)
+		require.Len(t, server.Held(), callers*names-callers-extraNames)
 		all.Wait()
-	})
-}
-
-// One try is slow, and the lock of the other is lost in the meantime.
-func TestTheFunctionGetsNoLockThatWasLostDuringTheTries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		server := mem.NewServer()
-		locker := newOverlappingLocker(server, fencelock.TTL(300*time.Millisecond))
-		var delayed atomic.Bool
-		delayOneTry := func(s *option.Set) {
-			inAcquire := !s.Given(option.TTL) // a call does not count the TTL of New as given
-			if inAcquire && len(server.Held()) > 0 && !delayed.Swap(true) {
-				time.Sleep(time.Second / 2)
-			}
-		}
-		time.AfterFunc(5*roundTrip, func() { server.Expire(server.Held()[1]) })
-		names := []string{"a", "b", "c"}
-		require.NoError(t, fencelock.WithLocks(t.Context(), locker, names, func(context.Context, []fencelock.Token) error {
-			require.Equal(t, names, server.Held())
-			return nil
-		}, delayOneTry))
-		require.True(t, delayed.Load())
 	})
 }
 

@@ -1,0 +1,131 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
+)
+
+// maxExtraNames limits the names that the calls of WithLocks on one Locker are trying or releasing,
+// beyond one for each call. With a limit for each call instead, a burst would queue so much work
+// that the renewals of unrelated locks came too late.
+const maxExtraNames = 256
+
+// freeStops is how often the tries of a call may stop early without slowing it down. After each
+// further stop, it tries no more names at once than it has got since. That keeps the cost linear
+// behind a job that visits the names in order, and so always holds the next one.
+const freeStops = 2
+
+// bulk implements option.Bulk. It tries many names at once and keeps the longest free prefix. Then
+// it acquires the next name in turn, as Acquire does, and tries again. The tries only save round
+// trips, and their failure is no event. The workload cart in bench/ measures the gain.
+type bulk struct {
+	locker     *Locker
+	opts       []fencelock.Option
+	justTried  bool // so the next name goes in turn
+	stops      int  // how often a try has stopped early
+	leftAtStop int  // how many names were missing at the last stop
+
+	// failed has the names that are not tried again, each with an error for acquireInTurn.
+	failed map[string]error
+}
+
+// Bulk implements option.BulkStarter.
+func (k *lock) Bulk(locker fencelock.Locker, opts []fencelock.Option) (option.Bulk[fencelock.Lock], bool) {
+	if k.locker.defaults.BulkFor != locker {
+		return nil, false
+	}
+	return &bulk{locker: k.locker, opts: opts, failed: map[string]error{}}, true
+}
+
+func (b *bulk) Acquire(ctx context.Context, names []string) ([]fencelock.Lock, error) {
+	if !b.justTried {
+		if locks := b.try(ctx, names); len(locks) > 0 {
+			b.justTried = true
+			return locks, nil
+		}
+	}
+	b.justTried = false
+	k, err := b.acquireInTurn(ctx, names[0])
+	return []fencelock.Lock{k}, err
+}
+
+// try returns the locks of a prefix of names, which may be empty. It waits for no holder.
+func (b *bulk) try(ctx context.Context, names []string) []fencelock.Lock {
+	// Two calls with Wait(0) could each get one of their common names, and then neither would run.
+	settings, err := override(b.locker.defaults, b.opts)
+	if err != nil || settings.Given(option.Wait) && settings.Wait == 0 {
+		return nil
+	}
+	wanted := min(len(names), 1+maxExtraNames)
+	if b.stops > freeStops {
+		wanted = min(wanted, b.leftAtStop-len(names))
+	}
+	if i := slices.IndexFunc(names[:wanted], b.goesInTurn); i >= 0 {
+		wanted = i
+	}
+	n, done := b.locker.reserve(wanted)
+	defer done()
+	if n < 2 {
+		return nil
+	}
+	locks := b.trySideBySide(ctx, names[:n], settings)
+	if len(locks) < n {
+		b.stops, b.leftAtStop = b.stops+1, len(names)-len(locks)
+	}
+	return locks
+}
+
+func (b *bulk) goesInTurn(name string) bool {
+	_, failed := b.failed[name]
+	return failed || b.locker.Reserved(name) != nil
+}
+
+// acquireInTurn acquires name. If both that and its try have failed, it chooses between the errors.
+func (b *bulk) acquireInTurn(ctx context.Context, name string) (fencelock.Lock, error) {
+	began, tried := time.Now(), b.failed[name]
+	k, err := b.locker.Acquire(ctx, name, b.opts...)
+	switch {
+	case err == nil, tried == nil:
+		return k, err
+	case errors.Is(tried, fencelock.ErrHeld):
+		// The refusal stands if too little of Wait was left for a second one.
+		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) && time.Since(began) < tryLimit {
+			return nil, tried
+		}
+	case errors.Is(err, fencelock.ErrHeld):
+		// The try may have left us a lock whose clean-up is still on its way, and which has now
+		// refused us. After ErrHeld, a caller would leave the work to a holder that does not exist.
+		if ctx.Err() != nil {
+			return nil, wrap("acquire", name, ctx.Err())
+		}
+		return nil, tried
+	}
+	return nil, err
+}
+
+func (b *bulk) Release(ctx context.Context, locks []fencelock.Lock) []error {
+	n, done := b.locker.reserve(len(locks))
+	defer done()
+	errs := make([]error, n)
+	sideBySide(n, func(i int) { errs[i] = locks[i].Release(ctx) })
+	return errs
+}
+
+// reserve returns how many of the wanted names maxExtraNames allows, but at least one. They count
+// until done is called.
+func (l *Locker) reserve(wanted int) (n int, done func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	extra := max(0, min(wanted-1, maxExtraNames-l.extraNames))
+	l.extraNames += extra
+	return 1 + extra, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.extraNames -= extra
+	}
+}

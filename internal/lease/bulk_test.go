@@ -1,0 +1,30 @@
+package lease
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+)
+
+// One try is slow, and the lock of the other is lost in the meantime.
+func TestTheFunctionGetsNoLockThatWasLostDuringTheTries(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		l.defaults.BulkFor = l
+		s.on("try", func(_ context.Context, r Request) error {
+			if r.Key == "c" {
+				time.Sleep(ttl / 2)
+			}
+			return nil
+		})
+		time.AfterFunc(ttl/10, func() { s.free(Request{Key: "b", Attempt: s.holder("b")}) })
+		require.NoError(t, fencelock.WithLocks(t.Context(), l, []string{"a", "b", "c"}, func(context.Context, []fencelock.Token) error {
+			require.NotEmpty(t, s.holder("b"))
+			return nil
+		}))
+		require.Equal(t, 5, s.count("try"))
+	})
+}
