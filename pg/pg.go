@@ -102,7 +102,12 @@ func newLocker(
 	if err != nil {
 		return nil, fmt.Errorf("fencelock: pg.%s: %w", what, err)
 	}
-	return &Locker{lease.New(s, set), s}, nil
+	l := &Locker{driver: s}
+	if _, ok := s.(lease.Batcher); ok {
+		set.BulkFor = l
+	}
+	l.engine = lease.New(s, set)
+	return l, nil
 }
 
 // Acquire waits until it has the lock on name; see fencelock.Locker.

@@ -26,11 +26,12 @@ const freeStops = 2
 type bulk struct {
 	locker     *Locker
 	opts       []fencelock.Option
-	justTried  bool // so the next name goes in turn
-	stops      int  // how often a try has stopped early
-	leftAtStop int  // how many names were missing at the last stop
+	scope      string // of the first lock
+	justTried  bool   // so the next name goes in turn
+	stops      int    // how often a try has stopped early
+	leftAtStop int    // how many names were missing at the last stop
 
-	// failed has the names that are not tried again, each with an error for acquireInTurn.
+	// failed has the names that are not tried again, each with an error for acquireInTurn, or nil.
 	failed map[string]error
 }
 
@@ -39,7 +40,7 @@ func (k *lock) Bulk(locker fencelock.Locker, opts []fencelock.Option) (option.Bu
 	if k.locker.defaults.BulkFor != locker {
 		return nil, false
 	}
-	return &bulk{locker: k.locker, opts: opts, failed: map[string]error{}}, true
+	return &bulk{locker: k.locker, opts: opts, scope: k.lease.request.Scope, failed: map[string]error{}}, true
 }
 
 func (b *bulk) Acquire(ctx context.Context, names []string) ([]fencelock.Lock, error) {
@@ -73,7 +74,11 @@ func (b *bulk) try(ctx context.Context, names []string) []fencelock.Lock {
 	if n < 2 {
 		return nil
 	}
-	locks := b.trySideBySide(ctx, names[:n], settings)
+	try := b.trySideBySide
+	if b.locker.batcher != nil {
+		try = b.tryBatch
+	}
+	locks := try(ctx, names[:n], settings)
 	if len(locks) < n {
 		b.stops, b.leftAtStop = b.stops+1, len(names)-len(locks)
 	}
@@ -108,12 +113,15 @@ func (b *bulk) acquireInTurn(ctx context.Context, name string) (fencelock.Lock, 
 	return nil, err
 }
 
-func (b *bulk) Release(ctx context.Context, locks []fencelock.Lock) []error {
+func (b *bulk) Release(ctx context.Context, locks []fencelock.Lock) (results []error, stalled bool) {
 	n, done := b.locker.reserve(len(locks))
 	defer done()
-	errs := make([]error, n)
-	sideBySide(n, func(i int) { errs[i] = locks[i].Release(ctx) })
-	return errs
+	if b.locker.batcher != nil {
+		return b.locker.releaseBatch(ctx, locks[:n])
+	}
+	results = make([]error, n)
+	sideBySide(n, func(i int) { results[i] = locks[i].Release(ctx) })
+	return results, false
 }
 
 // reserve returns how many of the wanted names maxExtraNames allows, but at least one. They count

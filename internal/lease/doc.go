@@ -88,7 +88,8 @@
 //  4. The renewal timer fires no later than the earliest deadline.
 //  5. While an entry is acquiring or releasing, one goroutine talks to the server about it. While it is leased, none does,
 //     because renewals go out in batches for all entries together. A clean-up or a renewal of an earlier lease may still be
-//     under way, but its answer does not change the entry.
+//     under way, but its answer does not change the entry. A batch of WithLocks asks for names
+//     that have no entry, and makes a new entry for each grant.
 //  6. Once the release of a lease has been sent, the lease issues no more tokens, whatever happens to the release.
 //  7. An attempt that did not get the lock is undone. The only exception is a definite error (see IsDefinite) that came
 //     before the context of the attempt ended.

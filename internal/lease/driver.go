@@ -57,8 +57,9 @@ type Grant struct {
 // The methods are called concurrently. They return at once when ctx ends, even if the network hangs.
 type Driver interface {
 	// Try acquires the lock if it is free. Its ctx ends after AnswerLimit; the engine then undoes the
-	// attempt and makes another one. If Try waits behind other requests, it calls AwaitTurn. Its
-	// errors mean:
+	// attempt and makes another one. If Try waits behind other requests, it calls AwaitTurn. If a
+	// repeated request finds the lock of its own attempt, Try must return that grant, and not ErrHeld.
+	// Its errors mean:
 	//
 	//   - ErrHeld: somebody else has the lock. The attempt has left nothing on the server. A *HeldError may say for how
 	//     long the lock is held; the engine adds the name.
@@ -122,6 +123,23 @@ type Keeper interface {
 	// The results are those of Release. If the engine does not know whether a Keep succeeded, it calls Keep again with the
 	// remaining time. If no time remains, it calls Release. Both return nil if an earlier Keep has succeeded.
 	Keep(ctx context.Context, r Request, g Grant, left time.Duration) error
+}
+
+// Batcher is a Driver that can take or release several exclusive locks in one request, for
+// WithLocks. Its grants have no Life, and it allows overlapping attempts for one key.
+type Batcher interface {
+	// TryPrefix grants the first requests, and stops at the first lock that is not free. It may stop
+	// sooner, but it never takes a lock after one that it has left out. The requests have no Min, and
+	// differ only in Key and Attempt. After an error that is not Definite, the engine calls UndoPrefix.
+	TryPrefix(ctx context.Context, rs []Request) ([]Grant, error)
+
+	// UndoPrefix is Undo for a call of TryPrefix.
+	UndoPrefix(ctx context.Context, rs []Request) error
+
+	// ReleaseAll calls result once for each request, with what Release would return. It does so in
+	// the caller's goroutine, and reports what it knows before it sends a request that may block. It
+	// limits each request to CallTimeout, as the engine limits Release.
+	ReleaseAll(ctx context.Context, rs []Request, gs []Grant, result func(i int, err error))
 }
 
 // Sharer is a Driver that can grant shared locks, for the option Shared. The engine refuses the option for all others.

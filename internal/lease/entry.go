@@ -18,7 +18,8 @@ const (
 )
 
 // entryID identifies an entry. All calls of this process for the exclusive lock on a name have the same entry, so that
-// they can pass the lock on. Each call for a shared lock has its own.
+// they can pass the lock on. Each call for a shared lock has its own, and so may a lock from a
+// batch; see useGrants.
 type entryID struct {
 	name     string
 	scope    string // see Scoper
@@ -210,7 +211,7 @@ func (l *Locker) stopIdleDriver() {
 		return
 	}
 	l.tasks.Go(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), callTimeout(l.defaults.TTL))
+		ctx, cancel := context.WithTimeout(context.Background(), CallTimeout(l.defaults.TTL))
 		defer cancel()
 		if l.idle.driver.Idle(ctx) != nil {
 			l.mu.Lock()

@@ -172,21 +172,26 @@ func (k *lock) Release(ctx context.Context) error {
 		l.mu.Unlock()
 		return nil
 	}
-	// Until the server has answered, the entry stays, and others here wait. Their attempts would be refused because of
-	// the very lease that we are releasing.
-	l.endLeaseLocked(s)
-	k.state, e.state = lockReleasing, releasing
-	e.justReleased = true
+	k.beginReleaseLocked()
 	l.tasks.Add(1)
 	l.mu.Unlock()
 	defer l.tasks.Done()
 	return l.release(ctx, k)
 }
 
+// beginReleaseLocked ends the lease of k. Until the server has answered, the entry stays, and others
+// here wait. Their attempts would be refused because of the very lease that we are releasing.
+func (k *lock) beginReleaseLocked() {
+	e := k.lease.entry
+	k.locker.endLeaseLocked(k.lease)
+	k.state, e.state = lockReleasing, releasing
+	e.justReleased = true
+}
+
 // release asks the server to release the lease of k. If the result is unknown, it is asked again in the background.
 func (l *Locker) release(ctx context.Context, k *lock) error {
 	s := k.lease
-	call, timeout, cause := ctx, callTimeout(s.request.TTL), context.DeadlineExceeded
+	call, timeout, cause := ctx, CallTimeout(s.request.TTL), context.DeadlineExceeded
 	if ctx.Err() != nil {
 		call, timeout, cause = context.WithoutCancel(ctx), sendTimeout, ErrOverdue
 	}
@@ -201,12 +206,7 @@ func (l *Locker) release(ctx context.Context, k *lock) error {
 	if err == nil {
 		l.handover.add(2 * time.Since(sent)) // our release, and the acquire of the next holder
 	}
-	if hasMark(err, final) {
-		k.endReleaseLocked(wrap("release", k.name, unmark(err)), false)
-		return k.err
-	}
-	if err == nil || errors.Is(err, fencelock.ErrLost) {
-		k.endReleaseLocked(err, false)
+	if k.settleReleaseLocked(err) {
 		return k.err
 	}
 	l.tasks.Go(func() { l.releaseAgain(k) })
@@ -235,6 +235,19 @@ func (l *Locker) releaseAgain(k *lock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k.endReleaseLocked(err, false)
+}
+
+// settleReleaseLocked ends the release and reports true, unless the driver's err calls for a repeat.
+func (k *lock) settleReleaseLocked(err error) bool {
+	switch {
+	case hasMark(err, final):
+		k.endReleaseLocked(wrap("release", k.name, unmark(err)), false)
+	case err == nil, errors.Is(err, fencelock.ErrLost):
+		k.endReleaseLocked(err, false)
+	default:
+		return false
+	}
+	return true
 }
 
 // endReleaseLocked notes the result of Release.

@@ -49,10 +49,10 @@ func firstTimeout(ttl time.Duration) time.Duration {
 	return min(max(ttl/2, 100*time.Millisecond), 2*time.Second)
 }
 
-// callTimeout limits a call whose result somebody waits for, such as a release. That is enough for
+// CallTimeout limits a call whose result somebody waits for, such as a release. That is enough for
 // three round trips (ping, prepare, execute) to a server whose replies take a tenth of the TTL, but
 // a caller of Release does not wait for minutes.
-func callTimeout(ttl time.Duration) time.Duration {
+func CallTimeout(ttl time.Duration) time.Duration {
 	return max(firstTimeout(ttl), min(ttl/5*2, 15*time.Second))
 }
 

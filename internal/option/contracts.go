@@ -61,8 +61,10 @@ type Bulk[Lock any] interface {
 	// It waits for a name only while it holds no later one, so callers cannot deadlock.
 	Acquire(ctx context.Context, names []string) ([]Lock, error)
 
-	// Release releases a prefix of locks, and returns their results.
-	Release(ctx context.Context, locks []Lock) []error
+	// Release releases a prefix of locks, and returns their results. stalled reports a timeout that
+	// the results may not show, because a later request has succeeded. The remaining locks may have
+	// expired meanwhile, which is no loss for work that had already ended.
+	Release(ctx context.Context, locks []Lock) (results []error, stalled bool)
 }
 
 // BulkStarter is a Lock whose Locker may have a Bulk.

@@ -3,6 +3,7 @@ package pgstore
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 
 	"github.com/fencelock/fencelock/internal/sqlkit"
@@ -94,7 +95,11 @@ func Key(key string) []byte {
 // HexKey is [Key] for a [List]. A statement reads it with decode(…, 'hex').
 func HexKey(key string) string { return sqlkit.KeyOf(key).Hex() }
 
-// List returns an array literal with one element for each item. Elements must need no quotes.
+// quotedLabel is the label of a key for a [List]. A label is printable ASCII, which Go and an array
+// literal quote alike.
+func quotedLabel(key string) string { return strconv.Quote(sqlkit.Label(key)) }
+
+// List returns an array literal with one element for each item. It adds no quotes.
 func List[T any](items []T, element func(T) string) string {
 	elements := make([]string, len(items))
 	for i, item := range items {

@@ -44,11 +44,7 @@ func (d *DB) do(ctx context.Context, f func(Conn) error) (unknown bool, err erro
 			again = false
 			return failure
 		}
-		if failure = f(c); failure == nil {
-			// Some clients send a cancel request when ctx ends. If that ends the wait for a
-			// synchronous standby, PostgreSQL reports success for a commit that may get lost.
-			failure = ctx.Err()
-		}
+		failure = confirmed(ctx, f(c))
 		broken := c.Broken()
 		unknown = unknown || failure != nil && !changedNothing(failure, broken)
 		again = broken || IsConflict(failure) || IsTimeout(failure)
@@ -73,6 +69,30 @@ func (d *DB) do(ctx context.Context, f func(Conn) error) (unknown bool, err erro
 		return unknown, err
 	}
 	return false, lease.Definite(err)
+}
+
+// doWithoutRepeats is Do for a caller that has another way if f fails. Unlike once, it keeps the
+// connection after an error.
+func (d *DB) doWithoutRepeats(ctx context.Context, f func(Conn) error) error {
+	c, err := d.conn(ctx)
+	if err != nil {
+		return lease.Definite(Explain(err))
+	}
+	defer c.Release()
+	if err = confirmed(ctx, f(c)); err != nil && changedNothing(err, c.Broken()) {
+		return lease.Definite(Explain(err))
+	}
+	return lease.NeedsUndo(Explain(err))
+}
+
+// confirmed returns the result of a statement, but no success once ctx has ended. Some clients send
+// a cancel request then. If that ends the wait for a synchronous standby, PostgreSQL reports success
+// for a commit that may get lost.
+func confirmed(ctx context.Context, result error) error {
+	if result != nil {
+		return result
+	}
+	return ctx.Err()
 }
 
 var errNoConnection = errors.New("cannot get a connection from the pool")

@@ -31,7 +31,7 @@ type repeating struct {
 }
 
 func (t *repeating) Take(context.Context, Attempt) (lease.Grant, bool, error) {
-	return lease.Grant{State: true}, t.granted, nil
+	return lease.Grant{State: GrantState{MayArrive: true}}, t.granted, nil
 }
 func (t *repeating) Read(context.Context, []Attempt) ([]Row, error) { return []Row{t.row}, t.readErr }
 func (t *repeating) Release(context.Context, Attempt) (bool, error) { return true, nil }

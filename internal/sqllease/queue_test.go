@@ -52,7 +52,7 @@ func (l *line) Read(context.Context, []Attempt) ([]Row, error) {
 
 func (l *line) Take(_ context.Context, a Attempt) (lease.Grant, bool, error) {
 	l.takes++
-	return lease.Grant{State: l.breaks && l.takes == 1}, l.row().RefusedFor(a.Attempt) == 0, nil
+	return lease.Grant{State: GrantState{MayArrive: l.breaks && l.takes == 1}}, l.row().RefusedFor(a.Attempt) == 0, nil
 }
 
 // wait gets the lock, and returns for how long that was unused, on synctest's clock.
@@ -128,6 +128,6 @@ func TestALongBackoffAppliesUntilTheLeaseWouldExpire(t *testing.T) {
 func TestAGrantKnowsOfARepeatedTakeThatWasRefused(t *testing.T) {
 	for _, hold := range []time.Duration{5 * time.Millisecond, time.Second} {
 		g, _ := (&line{hold: hold, breaks: true}).wait(t)
-		require.Equal(t, true, g.State, "after %v", hold)
+		require.True(t, StateOf(g).MayArrive, "after %v", hold)
 	}
 }

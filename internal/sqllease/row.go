@@ -58,8 +58,12 @@ func (r Row) Standing(attempt string) Standing {
 	}
 }
 
-// lost returns the error for a former holder.
-func (s Standing) lost() error {
+// HasSeen reports whether the server knows of the attempt's grant, whose last token is given. Only
+// then can the row prove a loss; see errNotSeen.
+func (r Row) HasSeen(last fencelock.Token) bool { return r.Cancelled || r.Counter >= int64(last) }
+
+// Lost returns the error for a former holder.
+func (s Standing) Lost() error {
 	switch s {
 	case Expired:
 		return &fencelock.LostError{Reason: fencelock.Expired}

@@ -56,7 +56,7 @@ func TestStanding(t *testing.T) {
 			require.Equal(t, tt.want, got)
 			if tt.want != Yours && tt.want != Released {
 				var lost *fencelock.LostError
-				require.ErrorAs(t, got.lost(), &lost)
+				require.ErrorAs(t, got.Lost(), &lost)
 				require.Equal(t, tt.loss, lost.Reason)
 			}
 		})

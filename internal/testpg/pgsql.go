@@ -61,6 +61,7 @@ func (d Driver) Run(t *testing.T) {
 		"ConformanceBehindPgBouncer":      d.conformanceBehindPgBouncer,
 		"WithFence":                       func(t *testing.T) { RunWithFence(t, d.client()) },
 		"WithTxLock":                      d.withTxLock,
+		"Carts":                           func(t *testing.T) { RunCarts(t, d.client()) },
 		"Silence":                         func(t *testing.T) { RunSilence(t, d.client()) },
 		"Check":                           func(t *testing.T) { RunCheck(t, d.client().Lease) },
 		"CheckLooksAtThePoolAndThePooler": d.checkLooksAtThePool,

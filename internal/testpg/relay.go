@@ -23,6 +23,7 @@ const (
 	lostReply   fault = "lost reply"   // it ends when the server has carried the request out
 	refused     fault = "refused"      // the server raises an error instead
 	swallowed   fault = "swallowed"    // from now on, neither side hears anything of the other
+	unheard     fault = "unheard"      // the same, but the server has carried the request out
 )
 
 // relay stands between any client and the server, and sees each request. A request is all that the
@@ -88,9 +89,13 @@ func (r *relay) newFilter(link testserver.ProxyLink) testserver.Filter {
 		endOfRequest  = "QSXp" // Query, Sync, Terminate, or a password
 	)
 	var collected []byte
-	var losesReply atomic.Bool
+	var losesReply, fallsSilent atomic.Bool
 	return func(dir testserver.Direction, message []byte) []byte {
 		if dir == testserver.ToClient {
+			if fallsSilent.Load() {
+				link.Silence()
+				return nil
+			}
 			if !losesReply.Load() {
 				return message
 			}
@@ -116,6 +121,8 @@ func (r *relay) newFilter(link testserver.ProxyLink) testserver.Filter {
 			return nil
 		case lostReply:
 			losesReply.Store(true)
+		case unheard:
+			fallsSilent.Store(true)
 		case refused:
 			return refusal
 		}

@@ -1,0 +1,123 @@
+package lease
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/option"
+)
+
+// batchRoom is how many round trips a wait must have left for a batch, besides one for each name.
+// A batch does not say why it has stopped, so Acquire needs the time to get a refusal. And a batch
+// that is cancelled costs its client a connection.
+const batchRoom = 6
+
+// tryBatch asks a Batcher for names. They get no entries until they are granted, so the call keeps
+// nobody from a name after the prefix. After an error, all of them go in turn.
+func (b *bulk) tryBatch(ctx context.Context, names []string, settings option.Set) (locks []fencelock.Lock) {
+	l, began, call := b.locker, time.Now(), ctx
+	if settings.Given(option.Wait) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, settings.Wait)
+		defer cancel()
+	}
+	rs := b.beginBatch(ctx, names, &settings)
+	if rs == nil {
+		return nil
+	}
+	defer l.tasks.Done()
+	var gs []Grant
+	err := awaitAnswer(ctx, settings.TTL, func(ctx context.Context) (err error) {
+		gs, err = l.batcher.TryPrefix(ctx, rs)
+		return err
+	})
+	if err == nil {
+		if locks, err = b.useGrants(waiter{ctx: ctx, settings: &settings, start: began}, names, rs, gs); err == nil {
+			return locks
+		}
+	}
+	leftNothing := IsDefinite(err) && ctx.Err() == nil
+	if !leftNothing {
+		leftNothing = l.undoBatch(call, rs)
+	}
+	for _, name := range names[:len(rs)] {
+		b.failed[name] = nil
+		if !leftNothing { // only then could our own lease refuse us
+			b.failed[name] = wrap("acquire", name, unmark(err))
+		}
+	}
+	return nil
+}
+
+// beginBatch returns the requests for the first names that no other goroutine has or wants, and
+// begins a task. It returns nil if there is to be no batch.
+func (b *bulk) beginBatch(ctx context.Context, names []string, settings *option.Set) (rs []Request) {
+	l := b.locker
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed || ctx.Err() != nil || settings.Shared || settings.MinToken > 0 {
+		return nil
+	}
+	if end, ok := ctx.Deadline(); ok && l.latency > 0 {
+		trips := min(time.Until(end)/l.latency-batchRoom, time.Duration(len(names)))
+		names = names[:max(0, trips)]
+	}
+	for _, name := range names {
+		id := entryID{name: name, scope: b.scope}
+		if l.entries[id] != nil {
+			break
+		}
+		rs = append(rs, newRequest(&entry{entryID: id, key: l.Key(name)}, settings))
+	}
+	if len(rs) < 2 {
+		return nil
+	}
+	l.tasks.Add(1)
+	return rs
+}
+
+// useGrants turns all grants into locks, or none. Each gets a copy of caller as its waiter.
+func (b *bulk) useGrants(caller waiter, names []string, rs []Request, gs []Grant) (locks []fencelock.Lock, err error) {
+	l := b.locker
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	if l.closed {
+		return nil, fencelock.ErrClosed
+	}
+	if slices.ContainsFunc(gs, func(g Grant) bool { return !deadline(g).After(now) || l.suspended(g, now) }) {
+		return nil, errGrantExpired
+	}
+	for i, g := range gs {
+		id := entryID{name: names[i], scope: b.scope}
+		if l.entries[id] != nil { // that goroutine has come since, and now waits as another process would
+			l.lastSharedID++
+			id.sharedID = l.lastSharedID
+		}
+		e, w := l.newEntryLocked(id), caller
+		e.waiters.add(&w)
+		l.startLeaseLocked(e, rs[i], g, now)
+		l.reportAcquireLocked(&w)
+		locks = append(locks, w.lock)
+	}
+	return locks, nil
+}
+
+// undoBatch removes what a batch may have left, and reports whether that was done within tryLimit.
+// Once ctx has ended, it waits only for cleanUpWait. The undo goes on, and Close waits for it.
+func (l *Locker) undoBatch(ctx context.Context, rs []Request) bool {
+	undone := make(chan struct{}, 1)
+	l.tasks.Go(func() {
+		if l.retry(rs[0].TTL, func(ctx context.Context) error { return l.batcher.UndoPrefix(ctx, rs) }) == nil {
+			undone <- struct{}{}
+		}
+	})
+	woken, _ := backoff.SleepOrWake(ctx, tryLimit, undone)
+	if !woken && ctx.Err() != nil {
+		woken, _ = backoff.SleepOrWake(context.WithoutCancel(ctx), cleanUpWait, undone)
+	}
+	return woken
+}

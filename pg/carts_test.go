@@ -1,0 +1,12 @@
+package pg_test
+
+import (
+	"testing"
+
+	"github.com/fencelock/fencelock/internal/testpg"
+)
+
+func TestCarts(t *testing.T) {
+	t.Parallel()
+	testpg.RunCarts(t, pgxClient)
+}
