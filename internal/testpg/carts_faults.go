@@ -31,6 +31,7 @@ const seedEnv = "FENCELOCK_TEST_CART_SEED"
 const (
 	delayed fault = "delayed" // the request arrives after up to 100 ms
 	late    fault = "late"    // the connection ends, and the request arrives after later ones
+	last    fault = "last"    // the same, but it arrives after Close
 )
 
 // obstacle is what happens to one name of a cart.
@@ -52,7 +53,7 @@ func (c Client) eachRequestOfACartFails(t *testing.T) {
 	const maxRequests = 10 // a waiter polls, so there can always be one more
 	seed, _ := strconv.ParseUint(os.Getenv(seedEnv), 10, 64)
 	obstacles := []obstacle{noObstacle, heldName, brokenLock, lockedBefore, lockedDuring}
-	faults := []fault{lostReply, late, lostRequest, refused, delayed, swallowed, unheard}
+	faults := []fault{last, late, lostReply, refused, lostRequest, delayed, swallowed, unheard}
 	for i, o := range obstacles {
 		for j, f := range faults {
 			if testing.Short() && i != j {
@@ -234,14 +235,14 @@ func (s *cartScene) has(faults ...fault) bool {
 }
 
 func (s *cartScene) faultOf(n int, request []byte) fault {
-	if n == s.arrival {
+	if n == s.arrival && s.has(late) {
 		s.deliverLateRequest()
 	}
 	switch s.faults[n] {
 	case delayed:
 		time.Sleep(s.delay)
 		return passed
-	case late:
+	case late, last:
 		s.heldBack <- request
 		return lostRequest
 	}

@@ -92,6 +92,18 @@ var sabotages = []sabotage{
 		"tokens after a crash ignore the bound", "./pg", "TestTokensRiseThroughCrashesAlthoughTheClockGoesBack",
 		[]edit{{"pg/token.go", "SELECT true, b.bound, b.bound FROM (", "SELECT true, 0, b.bound FROM ("}},
 	},
+	{
+		"a batch has a rule of its own for tokens", "./pg", "TestABatchTakesARowAsASingleTakeDoes",
+		[]edit{{"internal/pgstore/lease_batch_take.go", "EXCLUDED.token - $5::bigint", "EXCLUDED.token - $5::bigint - 1"}},
+	},
+	{
+		"a batch misses a change to the single release", "./pg", "TestABatchReleasesARowAsASingleReleaseDoes",
+		[]edit{{"internal/pgstore/lease_sql.go", "- 30, 1):] || $2::uuid\nWHERE", "- 29, 1):] || $2::uuid\nWHERE"}},
+	},
+	{
+		"a batch is undone without a tombstone", "./pg", "TestCarts/Faults/free_names,_last",
+		[]edit{{"internal/pgstore/lease_batch_take.go", "l.Undo(ctx, rs[0])", "ctx.Err()"}},
+	},
 }
 
 var noFloor = []edit{{"redis/tokens.lua", "if passed then", "if true then"}}
