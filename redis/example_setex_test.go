@@ -46,7 +46,7 @@ func ExampleFence_SetEx() {
 type fetcher func(ctx context.Context) (value string, validUntil time.Time, err error)
 
 // cached returns the value of a service. The fence keeps a record for each name, so with a name for
-// each user or session, you also need Fence.Prune.
+// each user or session, give NewFence the option Prunable, and call Fence.Prune regularly.
 func cached(
 	ctx context.Context, locker fencelock.Locker, fence *redis.Fence, service string, fetch fetcher,
 ) (string, error) {

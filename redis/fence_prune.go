@@ -39,14 +39,15 @@ const (
 //
 // Former holders stay refused, even if the server's clock jumps: each hash slot remembers the
 // greatest token that Prune has deleted there, and a new or pruned name admits only greater ones.
-// A Fence without the option admits any token for a pruned name. So give the option to all Fences
-// that share a name before you call Prune.
+// A Fence without the option, or of an older release, admits any token for a pruned name. So give
+// the option to all Fences that share a name before the first Prune, and do not remove it later.
 //
 // # Tokens that are too old
 //
 // A token that is older than the age that you give to Prune can be refused although nobody has
 // taken over, so that error does not match [fencelock.ErrStale]. For the name of a leader, use a
-// second Fence without the option.
+// second Fence without the option. Do the same for a name that you lock with [fencelock.Shared],
+// because a new reader can get the token of a much earlier one.
 //
 // The tokens of all names under the prefix must rise together. Those of etcd and ZooKeeper do not
 // follow the clock, so each such cluster needs a fence with its own [fencelock.Prefix]. Do not use
@@ -59,7 +60,8 @@ func Prunable() fencelock.Option {
 }
 
 // Prune deletes the records of names that nobody has used for age, and returns their number, even
-// with an error. It needs the option [Prunable], and never deletes your data.
+// with an error. The number is too low if a reply is lost or ctx ends. Prune needs the option
+// [Prunable], and never deletes your data.
 //
 // The age applies to all Prunable Fences with this prefix, and its minimum is 10 minutes. Choose it
 // far above the time from the call of Acquire to the last use of the token, plus the clock skew
@@ -110,16 +112,23 @@ func (f *Fence) prune(ctx context.Context, age time.Duration) (total int64, _ er
 	return total, nil
 }
 
-func (f *Fence) deleteOld(ctx context.Context, records []string, age time.Duration) (deleted int64, err error) {
+// deleteOld runs prune.lua for each record, in one pipeline. It returns the first error.
+func (f *Fence) deleteOld(
+	ctx context.Context, records []string, age time.Duration,
+) (deleted int64, err error) {
 	calls := make([]redisnode.Call, len(records))
 	for i, record := range records {
 		calls[i] = pruneScript.Call([]string{record, f.floorOf(record)}, millis(age))
 	}
 	for _, res := range f.node.RunAll(ctx, calls) {
-		n, _ := res.Value.(int64)
-		deleted += n
-		if !redisnode.IsMoving(res.Err) {
+		switch {
+		case redisnode.IsMoving(res.Err): // The next Prune finds the record on its new node.
+		case res.Err != nil:
 			err = cmp.Or(err, res.Err)
+		case res.Value == int64(1):
+			deleted++
+		case res.Value != int64(0):
+			err = cmp.Or(err, res.Unexpected())
 		}
 	}
 	return deleted, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -106,51 +107,71 @@ func TestPruneKeepsTheRecordsThatAreStillNeeded(t *testing.T) {
 	prunes(t, nested, 1)
 }
 
-// The test keeps every record itself. The clock jumps both ways, and the ages differ.
+// A fence that never forgets repeats each call that the pruned one has admitted. The clock jumps
+// both ways, and the ages differ.
 func TestAPrunedFenceAdmitsNothingThatACompleteOneRefuses(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)
 	client, ctx, random := dial(t, s.Addr()), bulk(t), rand.New(rand.NewPCG(1, 2))
-	f := newFence(t, client, prunable)
-	claimed, written := map[string]fencelock.Token{}, map[string]fencelock.Token{}
+	pruned, complete := newFence(t, client, prunable), newFence(t, client, fencelock.Prefix("all/"))
+	calls := []func(*redis.Fence, []string, []fencelock.Token) error{
+		func(f *redis.Fence, names []string, tokens []fencelock.Token) error {
+			_, err := f.GetAll(ctx, names, tokens)
+			return err
+		},
+		func(f *redis.Fence, names []string, tokens []fencelock.Token) error {
+			_, err := f.DoAll(ctx, names, tokens, "return 1", nil)
+			return err
+		},
+		func(f *redis.Fence, names []string, tokens []fencelock.Token) error {
+			_, err := f.Strict().DoAll(ctx, names, tokens, "return 1", nil)
+			return err
+		},
+	}
+	claimed, now := map[string]fencelock.Token{}, tokenAt(t, s, 0)
+	const hour = fencelock.Token(time.Hour / time.Microsecond)
 	var greatest fencelock.Token
-	var deleted int64
+	var deleted, belowFloor int64
 	for step := range rounds(2000, 50_000) {
-		name := fmt.Sprintf("{%d}%d", random.IntN(2), random.IntN(4))
-		token := max(1, claimed[name]+fencelock.Token(random.IntN(3)-1))
-		if random.IntN(3) == 0 {
-			token = tokenAt(t, s, time.Duration(random.IntN(5)-3)*time.Hour)
-		}
-		var err error
 		switch random.IntN(6) {
 		case 0:
-			s.StepClock(time.Duration(random.IntN(10)-4) * time.Hour)
+			hours := random.IntN(10) - 4
+			s.StepClock(time.Duration(hours) * time.Hour)
+			now += fencelock.Token(hours) * hour
 			continue
 		case 1:
-			n, failure := f.Prune(ctx, time.Duration(1+random.IntN(3))*time.Hour)
-			require.NoError(t, failure)
+			// The half hour keeps the speed of the test from deciding which records are old.
+			n, err := pruned.Prune(ctx, time.Duration(random.IntN(3))*time.Hour+30*time.Minute)
+			require.NoError(t, err)
 			deleted += n
 			continue
-		case 2, 3:
-			err = f.Admit(ctx, name, token)
-		default:
-			if err = f.Strict().Set(ctx, name, token, "data", step); err == nil {
-				require.Greater(t, token, written[name], "step %d", step)
-				written[name] = token
-			}
 		}
-		if err != nil {
+		var names []string
+		var tokens []fencelock.Token
+		for _, i := range random.Perm(8)[:1+random.IntN(3)] {
+			name := fmt.Sprintf("{%d}%d", i%2, i) // Four names share each floor.
+			token := max(1, claimed[name]+fencelock.Token(random.IntN(3)-1))
+			if random.IntN(2) == 0 {
+				token = now + fencelock.Token(random.IntN(5)-3)*hour
+			}
+			names, tokens = append(names, name), append(tokens, token)
+		}
+		call := calls[random.IntN(len(calls))]
+		if err := call(pruned, names, tokens); err != nil {
 			if !errors.Is(err, fencelock.ErrStale) {
 				tooOld(t, err)
+				belowFloor++
 			}
-			require.LessOrEqual(t, token, greatest, "step %d", step)
+			require.LessOrEqual(t, slices.Min(tokens), greatest, "step %d refuses new tokens", step)
 			continue
 		}
-		require.GreaterOrEqual(t, token, claimed[name], "step %d", step)
-		claimed[name], greatest = token, max(greatest, token)
+		require.NoError(t, call(complete, names, tokens), "step %d", step)
+		for i, name := range names {
+			claimed[name], greatest = tokens[i], max(greatest, tokens[i])
+		}
 	}
-	t.Logf("%d records were deleted", deleted)
-	require.Greater(t, deleted, int64(50))
+	t.Logf("%d records were deleted, and the floors refused %d calls", deleted, belowFloor)
+	require.Greater(t, min(deleted, belowFloor), int64(50))
 }
 
 // After a StaleError, this leader would be elected again and again, and never write.
@@ -315,4 +336,175 @@ func TestPruneInACluster(t *testing.T) {
 			tooOld(t, f.Admit(ctx, name, 6))
 		}
 	}
+}
+
+func TestAMistakeWithPruneSendsNothing(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	client, ctx := dial(t, s.Addr()), long(t)
+	monitor := s.Monitor()
+	_, err := redis.NewFence(client, prunable, redis.RequireHashTags())
+	require.ErrorContains(t, err, "does not work with RequireHashTags")
+	_, err = newFence(t, client).Prune(ctx, time.Hour)
+	require.ErrorContains(t, err, "the option Prunable")
+	f := newFence(t, client, prunable)
+	_, err = f.Prune(ctx, 10*time.Minute-1)
+	require.ErrorContains(t, err, "too short")
+	require.Empty(t, monitor.Calls())
+	_, err = f.Prune(ctx, 10*time.Minute)
+	require.NoError(t, err)
+}
+
+func TestPruneReportsAnUnexpectedReply(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	require.NoError(t, newFence(t, dial(t, s.Addr()), prunable).Admit(long(t), "n", 7))
+	for _, reply := range []any{"QUEUED", int64(2), []any{int64(1)}, nil} {
+		client := dial(t, s.Addr())
+		client.AddHook(around(func(ctx context.Context, cmds []goredis.Cmder, next func(context.Context) error) error {
+			if cmds[0].Name() != "evalsha" {
+				return next(ctx)
+			}
+			cmds[0].(*goredis.Cmd).SetVal(reply)
+			return nil
+		}))
+		deleted, err := newFence(t, client, prunable).Prune(long(t), time.Hour)
+		require.ErrorContains(t, err, "unexpected reply", "%v", reply)
+		require.Zero(t, deleted)
+	}
+}
+
+// The name is used again between the SCAN and the script, which arrives after Prune has returned.
+func TestTheLateRequestOfACancelledPruneKeepsARecordInUse(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	f, proxy := newFence(t, dial(t, s.Addr()), prunable), testserver.NewRedisProxy(t, s.Addr())
+	require.NoError(t, f.Admit(long(t), "n", 7))
+	prunes(t, f, 0) // This loads the script.
+	stepClock(t, s, 2*time.Hour)
+
+	ctx, cancel := context.WithCancel(long(t))
+	defer cancel()
+	held := proxy.Hold(testserver.CancelAtScript(cancel))
+	_, err := newFence(t, dial(t, proxy.Addr()), prunable).Prune(ctx, time.Hour)
+	require.ErrorIs(t, err, context.Canceled)
+	require.NoError(t, f.Admit(long(t), "n", 7))
+	before := s.Calls("EVALSHA")
+	held.Release()
+	eventually(t, func() bool { return s.Calls("EVALSHA") > before }, "the request arrives")
+	require.NoError(t, f.Admit(long(t), "n", 7))
+}
+
+func TestAFloorAdmitsTokensThatLuaCannotHold(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	f, ctx := newFence(t, dial(t, s.Addr()), prunable), long(t)
+	require.NoError(t, f.Admit(ctx, "n", tokenAt(t, s, 0)))
+	stepClock(t, s, 2*time.Hour)
+	prunes(t, f, 1)
+	for _, token := range []fencelock.Token{1<<53 + 1, math.MaxInt64} {
+		require.NoError(t, f.Admit(ctx, "n", token))
+		stepClock(t, s, 2*time.Hour)
+		prunes(t, f, 0)
+		stale(t, f.Admit(ctx, "n", token-1), token-1, token)
+	}
+}
+
+func TestADamagedFloorNeitherAdmitsNorPrunes(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	f, ctx := newFence(t, dial(t, s.Addr()), prunable), long(t)
+	require.NoError(t, f.Admit(ctx, "{a}pruned", 7))
+	stepClock(t, s, 2*time.Hour)
+	prunes(t, f, 1)
+	require.NoError(t, f.Admit(ctx, "{a}kept", 9))
+	stepClock(t, s, 2*time.Hour)
+	floor := floors(s)[0]
+	for _, command := range []string{"SET", "LPUSH"} {
+		s.Do("DEL", floor)
+		s.Do(command, floor, "text")
+		require.Error(t, f.Admit(ctx, "{a}pruned", 6))
+		_, err := f.Prune(ctx, time.Hour)
+		require.Error(t, err)
+		stale(t, f.Admit(ctx, "{a}kept", 8), 8, 9)
+	}
+}
+
+func TestAFormerPrimaryNeitherPrunesNorAnswersAPrunableFence(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	f, ctx := newFence(t, dial(t, s.Addr()), prunable), long(t)
+	require.NoError(t, f.Set(ctx, "n", 7, "data", "x"))
+	stepClock(t, s, 2*time.Hour)
+	refuses := func(code string) {
+		_, err := f.Prune(ctx, time.Hour)
+		require.ErrorContains(t, err, code)
+		require.ErrorContains(t, f.Get(ctx, "n", 7, "data").Err(), code)
+		stale(t, f.Admit(ctx, "n", 6), 6, 7)
+	}
+	requireReplicas(t, s)
+	refuses("NOREPLICAS")
+	demote(t, s)
+	refuses("READONLY")
+}
+
+func TestOtherCallsLeaveTheFloorOfAFenceAlone(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartDurableRedis(t, "--maxmemory", "1gb")
+	client, ctx := dial(t, s.Addr()), long(t)
+	for _, prefix := range []string{"fencelock/", "", "{app}/", "b{"} {
+		s.Do("FLUSHALL")
+		own := fencelock.Prefix(prefix)
+		f, l := newFence(t, client, prunable, own), open(t, client, own)
+		require.NoError(t, f.Admit(ctx, "n", 7))
+		stepClock(t, s, 2*time.Hour)
+		prunes(t, f, 1)
+		floor := floors(s)[0]
+
+		require.Empty(t, listedNames(t, l, ""))
+		migration, err := redis.Migrate(ctx, client, own)
+		require.NoError(t, err)
+		require.Zero(t, migration)
+		require.ErrorContains(t, f.Set(ctx, "n", 8, floor, 0), "reserved")
+		_, err = open(t, client, fencelock.Prefix("")).TryAcquire(ctx, floor)
+		require.ErrorContains(t, err, "reserved")
+		stepBack(t, s, 2*time.Hour)
+		checkFinds(t, client)
+		require.Equal(t, "7", s.Do("GET", floor))
+	}
+}
+
+// The test follows both pieces of advice that docs/fencing.md has for a server with lower tokens.
+func TestALockWithLowerTokensGetsPastTheFloor(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	client, ctx, last := dial(t, s.Addr()), long(t), tokenAt(t, s, time.Hour)
+	f, l := newFence(t, client, prunable), open(t, dial(t, testserver.StartRedis(t).Addr()))
+	require.NoError(t, f.Set(ctx, "n", last, "data", "x"))
+	stepClock(t, s, 3*time.Hour)
+	prunes(t, f, 1)
+
+	lock := acquire(t, l, "n")
+	require.ErrorContains(t, f.Admit(ctx, "n", lock.Token()), "up to "+last.String())
+	reset := newFence(t, client, prunable, fencelock.Prefix("fencelock/2/"))
+	require.Equal(t, "x", reset.Get(ctx, "n", lock.Token(), "data").Val())
+	release(t, lock)
+	require.NoError(t, f.Admit(ctx, "n", acquire(t, l, "n", fencelock.MinToken(last)).Token()))
+}
+
+func TestANewReaderCanGetATokenThatIsTooOld(t *testing.T) {
+	t.Parallel()
+	s, locks := testserver.StartRedis(t), testserver.StartRedis(t)
+	client, ctx := dial(t, s.Addr()), long(t)
+	f, second := newFence(t, client, prunable), newFence(t, client)
+	share := func(name string) fencelock.Token {
+		l := open(t, dial(t, locks.Addr()), fencelock.TTL(time.Hour))
+		return acquire(t, l, name, fencelock.Shared()).Token()
+	}
+	require.NoError(t, second.Admit(ctx, "{a}kept", share("{a}kept")))
+	require.NoError(t, f.Admit(ctx, "{a}pruned", share("{a}pruned")))
+	stepClock(t, s, 2*time.Hour)
+	prunes(t, f, 1)
+	tooOld(t, f.Admit(ctx, "{a}pruned", share("{a}pruned")))
+	require.NoError(t, second.Admit(ctx, "{a}kept", share("{a}kept")))
 }
