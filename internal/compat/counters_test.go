@@ -31,17 +31,19 @@ func TestOldAndNewCallsOnRedisShareCounters(t *testing.T) {
 	for name, run := range map[string]func(*testing.T, counters){
 		"EachShutsOutTheOther": shutOutEachOther, "SumsAreExact": countTogether,
 	} {
-		t.Run(name, func(t *testing.T) {
-			c := peer.Config{Kind: "redis", Addrs: []string{testserver.StartRedis(t).Addr()}}
-			client := goredis.NewClient(&goredis.Options{Addr: c.Addrs[0], ReadTimeout: time.Minute})
-			t.Cleanup(func() { _ = client.Close() })
-			fence, err := redis.NewFence(client)
-			require.NoError(t, err)
-			run(t, counters{
-				client: client, fence: fence, names: []string{"a", "b"},
-				old: []harness.Process{harness.StartOld(t, binary, c), harness.StartOld(t, binary, c)},
+		for kind, opts := range map[string][]fencelock.Option{"": nil, ",Prunable": {redis.Prunable()}} {
+			t.Run(name+kind, func(t *testing.T) {
+				c := peer.Config{Kind: "redis", Addrs: []string{testserver.StartRedis(t).Addr()}}
+				client := goredis.NewClient(&goredis.Options{Addr: c.Addrs[0], ReadTimeout: time.Minute})
+				t.Cleanup(func() { _ = client.Close() })
+				fence, err := redis.NewFence(client, opts...)
+				require.NoError(t, err)
+				run(t, counters{
+					client: client, fence: fence, names: []string{"a", "b"},
+					old: []harness.Process{harness.StartOld(t, binary, c), harness.StartOld(t, binary, c)},
+				})
 			})
-		})
+		}
 	}
 }
 

@@ -9,6 +9,8 @@
 // All talk to package peer, a small program that compiles against every release.
 //
 // Format 5 only adds the documents of module mongo, whose TestFormat5Opens loads a sample of them.
+// Format 6 only adds the marks and floors of a Prunable fence on Redis, which TestPrunedFenceOpens
+// loads.
 //
 // Add each release to harness.Releases. If it has a new format, also write its fixtures. That needs
 // pg_dump and mariadb-dump:

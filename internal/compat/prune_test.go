@@ -1,0 +1,148 @@
+package compat
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/compat/harness"
+	"github.com/fencelock/fencelock/internal/compat/peer"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
+)
+
+// In this fixture, Prune has deleted the record of each name. The same name with the ending
+// admitted has a marked record, with the next token.
+const prunedFixture = "redis-pruned"
+
+var format6 = harness.Release{Format: "format6"}
+
+func prunableFence(t *testing.T, s *testserver.Redis, prefix string) *redis.Fence {
+	opts := append(peer.Config{Prefix: prefix}.Options(), redis.Prunable())
+	fence, err := redis.NewFence(dialRedis(t, s.Addr()), opts...)
+	require.NoError(t, err)
+	return fence
+}
+
+func prune(t *testing.T, fence *redis.Fence) int {
+	deleted, err := fence.Prune(testlock.Long(t), time.Hour)
+	require.NoError(t, err)
+	return int(deleted)
+}
+
+func TestPrunedFenceOpens(t *testing.T) {
+	t.Parallel()
+	s, ctx := testserver.StartRedis(t), testlock.Long(t)
+	fixture := harness.ReadFixture(t, format6, prunedFixture)
+	all := harness.FromLines[issued](t, fixture.Tokens)
+	require.NotEmpty(t, all)
+	for _, last := range all {
+		flushed([]*testserver.Redis{s})(t).load(fixture.Dump)
+		fence := prunableFence(t, s, last.Prefix)
+		require.ErrorContains(t, fence.Admit(ctx, last.Name, last.Lock), "too old")
+		require.NoError(t, fence.Admit(ctx, last.Name, last.Lock+1))
+		require.ErrorIs(t, fence.Admit(ctx, last.Name+admitted, last.Lock), fencelock.ErrStale)
+		require.Equal(t, len(harness.Names), prune(t, fence), "Prune reads the stored marks")
+		require.ErrorContains(t, fence.Admit(ctx, last.Name+admitted, last.Lock+1), "too old")
+	}
+}
+
+// The present code writes this fixture, so run the test only while that code has format 6.
+func TestWritePrunedFence(t *testing.T) {
+	harness.SkipUnlessWriting(t)
+	s, ctx := testserver.StartRedis(t), testlock.Long(t)
+	past := time.Date(2020, time.January, 1, 0, 0, 0, 0, time.UTC) // Every reader finds these marks old.
+	s.StepClock(time.Until(past))
+	token := fencelock.Token(past.UnixMicro())
+	var all []issued
+	for _, prefix := range []string{"", "shop:", "{shop}/"} {
+		fence := prunableFence(t, s, prefix)
+		for _, name := range harness.Names {
+			require.NoError(t, fence.Admit(ctx, name, token))
+			all = append(all, issued{Kind: "redis", Prefix: prefix, Name: name, Lock: token})
+		}
+		s.StepClock(2 * time.Hour)
+		require.Equal(t, len(harness.Names), prune(t, fence))
+		for _, name := range harness.Names {
+			require.NoError(t, fence.Admit(ctx, name+admitted, token+1))
+		}
+	}
+	dump := redisStore{t, []*testserver.Redis{s}}.dump()
+	harness.Fixture{Dump: dump, Tokens: harness.ToLines(t, all)}.Write(t, format6, prunedFixture)
+}
+
+// A floor compares the tokens of different names, which no other fence does.
+func TestAPrunableFenceWorksWithTheTokensOfOtherServers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	for _, b := range backends {
+		t.Run(b.name, func(t *testing.T) {
+			t.Parallel()
+			emptyStore := b.serve(t)
+			for _, kind := range b.kinds {
+				t.Run(kind, func(t *testing.T) {
+					pruneTokensOf(t, startPresent(t, peer.Config{Kind: kind, Addrs: emptyStore(t).addrs()}))
+				})
+			}
+		})
+	}
+}
+
+func pruneTokensOf(t *testing.T, p harness.Process) {
+	p.Do(t, peer.Migrate, "", 0)
+	s, ctx := testserver.StartRedis(t), testlock.Long(t)
+	fence := prunableFence(t, s, "{one floor}/").Strict()
+	var floor fencelock.Token
+	for _, name := range []string{"a", "a", "b", "a", "c"} {
+		// A grant reserves tokens ahead of the clock. A real age outlasts those, but a step does not.
+		passed := func() bool { return time.Since(time.UnixMicro(int64(floor))) > 0 }
+		require.Eventually(t, passed, time.Minute, time.Millisecond)
+
+		token := p.LockOnce(t, name)
+		require.NoError(t, fence.Set(ctx, name, token, "data", "right"))
+		require.Zero(t, prune(t, fence))
+		s.StepClock(2 * time.Hour)
+		require.Equal(t, 1, prune(t, fence))
+		require.ErrorContains(t, fence.Set(ctx, name, token, "data", "late"), "too old")
+		floor = token
+	}
+}
+
+// Narrow ACLs and moving slots keep working only if the fence needs no further command or key.
+func TestAFenceWithoutPrunableRunsTheCommandsOfFormat5(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	binary := program.Build(t, harness.Release{Format: "format5", Commit: "c5631d8"})
+	s := testserver.StartRedis(t)
+	c := peer.Config{Kind: "redis", Addrs: []string{s.Addr()}}
+	old := commandsOfFence(t, s, harness.StartOld(t, binary, c))
+	require.NotEmpty(t, old)
+	require.Equal(t, old, commandsOfFence(t, s, startPresent(t, c)))
+}
+
+// commandsOfFence returns what the server runs for some calls of a fence, also inside its scripts.
+func commandsOfFence(t *testing.T, s *testserver.Redis, p harness.Process) (commands []string) {
+	use := func() {
+		s.Do("FLUSHALL")
+		for _, op := range []peer.Op{peer.Admit, peer.WriteOnce, peer.Increment} {
+			p.Do(t, op, "n", 7)
+			p.Refuses(t, op, "n", 6)
+		}
+	}
+	use() // This connects, and loads the scripts.
+	monitor := s.Monitor()
+	use()
+	// The hash of a script differs, as do the id of a Fence and the packed replies that it keeps.
+	varying := regexp.MustCompile(`(?s)[0-9a-f]{40}|[A-Z2-7]{26}(:fencelock .* PX)?`)
+	for _, call := range monitor.Calls() {
+		commands = append(commands, varying.ReplaceAllString(strings.Join(call.Args, " "), "*"))
+	}
+	return commands
+}
