@@ -22,6 +22,11 @@ var redisStyles = map[string]opener{
 	"": openRedis, "cluster": openCluster, "sentinel": openSentinel, "redlock": openRedlock,
 }
 
+// unprunedOnRedis ends the error of the command prune.
+const unprunedOnRedis = "Redis removes unused locks by itself; to delete unused fence records, " +
+	"give redis.NewFence the option Prunable and call Fence.Prune in your program; " +
+	"see docs/fencing.md#deleting-data"
+
 // The client prints errors that it also returns.
 func init() { goredis.SetLogger(silent{}) }
 
@@ -44,6 +49,7 @@ func openRedis(a address, opts []fencelock.Option) (backend, error) {
 func onRedis(client goredis.UniversalClient, opts []fencelock.Option) (backend, error) {
 	l, err := redis.New(client, opts...)
 	b, err := with(l, err, func() { _ = client.Close() })
+	b.unpruned = unprunedOnRedis
 	b.migrate = func(ctx context.Context, prefix string) (migration, error) {
 		done, failure := redis.Migrate(ctx, client, fencelock.Prefix(prefix))
 		m := migration{warnings: done.Warnings}
@@ -165,6 +171,7 @@ func openRedlock(a address, opts []fencelock.Option) (backend, error) {
 			_ = c.Close()
 		}
 	})
+	b.unpruned = unprunedOnRedis
 	b.migrate = func(ctx context.Context, prefix string) (migration, error) {
 		done, failure := redlock.Migrate(ctx, clients, fencelock.Prefix(prefix))
 		m := migration{warnings: done.Warnings}

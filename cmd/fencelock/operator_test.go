@@ -119,6 +119,7 @@ func TestAMistakeFailsAtOnceAndSaysWhatToWrite(t *testing.T) {
 		"--name x run true":           "the command comes first",
 		"run --nxme x true":           "did you mean --name?",
 		"break --name x":              "--force",
+		"prune --json":                "the option Prunable and call Fence.Prune",
 		"prune":                       "prune is for PostgreSQL and MySQL",
 		"run --wait 1h --name " + strings.Repeat("x", 9000) + " true":                 "at most 8192",
 		"run --wait 1h --prefix fencelock/ --name {fencelock/x}:state:fencelock true": "reserved",
