@@ -36,6 +36,15 @@ func openRedisStore(addrs []string) (store, error) {
 	return redisStore{c, fence}, err
 }
 
+// prunableJob is the job of fencelock/redis behind a fence with the option Prunable.
+const prunableJob = "fencelock/redis, Prunable"
+
+func openPrunableStore(addrs []string) (store, error) {
+	c := dial(addrs[0])
+	fence, err := redis.NewFence(c, redis.Prunable())
+	return redisStore{c, fence}, err
+}
+
 func (s redisStore) Update(ctx context.Context, it item) error {
 	n, err := s.Get(ctx, counterKey(it.name)).Int()
 	if err != nil && !errors.Is(err, goredis.Nil) {
