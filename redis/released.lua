@@ -15,7 +15,7 @@ local function recordRelease(state, floor, value, retention)
   local known = redis.call('HDEL', state, 'holder') == 1 or redis.call('HGET', state, 'counter')
   local newest, released = mark(value), redis.call('HGET', state, 'released')
   redis.call('HSET', state, 'released', released and newest .. string.sub(released, 1, 31 * #newest) or newest)
-  local ms = retention == '' and 'DEFAULT_RETENTION' or retention
+  local ms = retention == '' and DEFAULT_RETENTION or retention
   if not known then -- the lock was held for so long that the state has expired
     local last = string.match(value, '^%w+:%d+:(%d+)')
     redis.call('HSET', state, 'counter', last)

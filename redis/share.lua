@@ -31,7 +31,7 @@ local function isFrozen(waiter, waiterTTL)
   if since and now - since > limit * 1000 then return true end
   if not since then redis.pcall('HSET', state, 'silent', string.format('%s %.0f', waiter, now)) end -- needs memory, and a refusal must not
   retain(state, counter, floor, tonumber(counter or 0), now, retention)
-  local ms = retention == '' and 'DEFAULT_RETENTION' or retention
+  local ms = retention == '' and DEFAULT_RETENTION or retention
   redis.call('PEXPIRE', state, string.format('%.0f', ms + waiterTTL), 'GT') -- the field must outlast the waiter's TTL
   return false
 end

@@ -22,7 +22,7 @@ end
 -- has passed the token. An empty retention is the default. That never shortens an expiry, because
 -- processes of format 3 do not read the floor.
 local function retain(key, hadCounter, floor, token, now, retention)
-  local ms = retention == '' and 'DEFAULT_RETENTION' or retention
+  local ms = retention == '' and DEFAULT_RETENTION or retention
   if token > now and token > tonumber(redis.call('GET', floor) or 0) then
     -- Formatted, because Redis 7.2 would send some round numbers as 1.79e+12 (redis#13113).
     ms = string.format('%.0f', ms + (token - now) / 1000)

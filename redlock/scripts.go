@@ -22,9 +22,9 @@ var (
 	//go:embed status.lua
 	statusText string
 
-	acquireText = constants.Replace(acquireLua)
-	keepText    = constants.Replace(keepLua)
-	releaseText = constants.Replace(releaseLua)
+	acquireText = constantsLua + acquireLua
+	keepText    = constantsLua + keepLua
+	releaseText = constantsLua + releaseLua
 
 	acquireScript = redisnode.NewScript(acquireText)
 	renewScript   = redisnode.NewScript(renewText)
@@ -40,12 +40,10 @@ const (
 	idLength    = 12
 )
 
-// constants puts numbers into the scripts.
-var constants = strings.NewReplacer(
-	"MAX_AHEAD", day.String(),
-	"ID_LENGTH", strconv.Itoa(idLength),
-	"RELEASED_LENGTH", strconv.Itoa(maxReleased*(idLength+1)),
-)
+// constantsLua declares the numbers that Go and the scripts must agree on.
+var constantsLua = "local MAX_AHEAD = " + day.String() + "\n" +
+	"local ID_LENGTH = " + strconv.Itoa(idLength) + "\n" +
+	"local RELEASED_LENGTH = " + strconv.Itoa(maxReleased*(idLength+1)) + "\n"
 
 // The endings of the keys that are not locks.
 const (
