@@ -16,6 +16,3 @@ func KnowsPool(pool weak.Pointer[sql.DB]) bool {
 	_, known := groupPools.Load(pool)
 	return known
 }
-
-// Schema is the embedded text of schema.sql. A test that changes it must not be parallel.
-var Schema = &schema

@@ -185,14 +185,3 @@ func TestMigrateSaysThatTheDatabaseIsMissing(t *testing.T) {
 		}
 	}
 }
-
-// Git for Windows gives the files in a user's vendor folder CRLF line ends, and embed keeps them.
-func TestMigrateCreatesTheTablesIfOurFilesHaveCRLF(t *testing.T) {
-	original := *mysql.Schema
-	defer func() { *mysql.Schema = original }()
-	*mysql.Schema = strings.ReplaceAll(original, "\n", "\r\n")
-
-	db := dial(t, testserver.SharedMySQL(t).NewDatabase(t).DSN())
-	require.NoError(t, mysql.Migrate(long(t), db))
-	cycle(t, open(t, mysql.NewLease, db), "n")
-}

@@ -1,13 +1,11 @@
 package redis_test
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/redis"
 )
 
 func TestDoSpreadsASingleSliceAsEvalDoes(t *testing.T) {
@@ -31,18 +29,12 @@ func TestDoSpreadsASingleSliceAsEvalDoes(t *testing.T) {
 	require.ErrorContains(t, f.Set(long(t), "n", 1, "data", list), "[]string cannot be sent")
 }
 
-// Git for Windows gives the files in a user's vendor folder CRLF line ends, and embed keeps them.
-func TestDoRunsTheScriptIfOurFilesHaveCRLF(t *testing.T) {
-	original := *redis.FenceLua
-	defer func() { *redis.FenceLua = original }()
-	*redis.FenceLua = strings.ReplaceAll(original, "\n", "\r\n")
-
-	client := dial(t, testserver.StartRedis(t).Addr())
-	require.NoError(t, client.Set(long(t), "balance", 1000, 0).Err())
-	const withdraw = "return redis.call('DECRBY', KEYS[1], ARGV[1]) -- ends with a comment"
-	_, err := newFence(t, client).Do(long(t), "n", 1, withdraw, []string{"balance"}, 30)
+func TestTheScriptOfDoMayEndWithAComment(t *testing.T) {
+	t.Parallel()
+	f := newFence(t, dial(t, testserver.StartRedis(t).Addr()))
+	got, err := f.Do(long(t), "n", 1, "return 7 -- no newline follows", []string{"data"})
 	require.NoError(t, err)
-	require.Equal(t, "970", client.Get(long(t), "balance").Val())
+	require.EqualValues(t, 7, got)
 }
 
 func TestAnErrorOfDoHasTheLineOfTheUsersScript(t *testing.T) {

@@ -68,6 +68,8 @@ type listed struct {
 	Standard   bool
 	Module     *struct{ Path string }
 	Deps       []string
+	GoFiles    []string
+	EmbedFiles []string
 }
 
 // within returns the path of a package of this module, relative to the root: "." for the root
@@ -106,7 +108,8 @@ var listOnce = sync.OnceValues(func() (map[string]listed, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command("go", "list", "-deps", "-json=ImportPath,Standard,Module,Deps", "./...")
+	cmd := exec.Command("go", "list", "-deps",
+		"-json=ImportPath,Standard,Module,Deps,GoFiles,EmbedFiles", "./...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
