@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"context"
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/redis"
 )
@@ -22,24 +24,32 @@ func dialOpaque(ctx context.Context, network, addr string) (net.Conn, error) {
 	return struct{ net.Conn }{conn}, err
 }
 
+// requireSecondRenewal holds a lock during a fault, which may cost only one renewal.
+func requireSecondRenewal(t *testing.T, client redis.Client, fault func()) {
+	t.Helper()
+	renewed := make(chan error, 1)
+	observe := fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+		if e.Kind == fencelock.EventRenew {
+			renewed <- e.Err
+		}
+	})
+	lock := acquire(t, open(t, client, fencelock.Holder(""), observe), "n", fencelock.TTL(time.Hour))
+	fault()
+	lease.RenewNow(lock)
+	<-renewed
+	lease.RenewNow(lock)
+	require.NoError(t, <-renewed)
+	release(t, lock)
+}
+
 func TestIdleConnectionsThatTheServerHasClosedCostOneRenewal(t *testing.T) {
 	t.Parallel()
 	const size = 40
 	run := func(t *testing.T, s *testserver.Redis, client redis.Client, pool *goredis.Client) {
-		renewed := make(chan error, 1)
-		l := open(t, client, fencelock.Holder(""), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
-			if e.Kind == fencelock.EventRenew {
-				renewed <- e.Err
-			}
-		}))
-		lock := acquire(t, l, "n", fencelock.TTL(time.Hour))
-		fillPool(t, pool, size)
-		s.Do("CLIENT", "KILL", "TYPE", "normal")
-		lease.RenewNow(lock)
-		<-renewed
-		lease.RenewNow(lock)
-		require.NoError(t, <-renewed)
-		release(t, lock)
+		requireSecondRenewal(t, client, func() {
+			fillPool(t, pool, size)
+			s.Do("CLIENT", "KILL", "TYPE", "normal")
+		})
 	}
 	t.Run("one server", func(t *testing.T) {
 		t.Parallel()
@@ -86,3 +96,27 @@ func TestAServerThatHangsUpIsDialledOncePerCall(t *testing.T) {
 	}
 	require.EqualValues(t, 3, dials.Load())
 }
+
+// The client replaces these connections at once, so repeats would never use them up.
+func TestMinIdleConnsDoNotMultiplyTheTriesAtAServerThatHangsUp(t *testing.T) {
+	t.Parallel()
+	const size = 20
+	client := dial(t, "unused", poolOf(size), func(o *goredis.Options) {
+		o.MaxRetries, o.MinIdleConns = -1, size
+		o.Dialer = func(context.Context, string, string) (net.Conn, error) {
+			conn, _ := net.Pipe()
+			return hungUp{conn}, nil
+		}
+	})
+	testlock.Eventually(t, func() bool { return client.PoolStats().TotalConns == size }, "a full pool")
+	_, err := open(t, client).TryAcquire(long(t), "n")
+	require.ErrorIs(t, err, io.EOF)
+	stats := client.PoolStats()
+	require.EqualValues(t, 1, stats.Hits+stats.Misses)
+}
+
+// hungUp is a connection that the server has closed.
+type hungUp struct{ net.Conn }
+
+func (hungUp) Write(b []byte) (int, error) { return len(b), nil }
+func (hungUp) Read([]byte) (int, error)    { return 0, io.EOF }

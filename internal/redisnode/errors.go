@@ -79,7 +79,8 @@ func IsFinal(err error) bool {
 // isReply reports whether a command that ended with err got a reply.
 func isReply(err error) bool { return err == nil || ServerText(err) != "" }
 
-// isHangUp reports whether err says that an open connection was closed or reset.
+// isHangUp reports whether err says that an open connection was closed or reset. That includes
+// those that go-redis itself closes after a Sentinel failover, but leaves in its pool.
 func isHangUp(err error) bool {
 	if failed, ok := errors.AsType[*net.OpError](err); ok {
 		return failed.Op != "dial" && !failed.Timeout()
