@@ -26,6 +26,17 @@ func TestLeaseConformanceWithFoundRows(t *testing.T) {
 	locktest.Run(t, leases(t, otherSettings))
 }
 
+func TestLeaseConformanceOverTLS(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	server := testserver.StartMySQLWithTLS(t, "--max-connections=3000", "--loose-log-warnings=0")
+	migrate(t, server)
+	b := leasesAt(backendAt(t, server, "lease", func(*driver.Config) {}), server)
+	b.TTL = 4 * time.Second // see leases
+	locktest.Run(t, b)
+}
+
 // With -short, the two kinds of session locks run the core of the suite.
 func TestSessionConformance(t *testing.T) {
 	t.Parallel()

@@ -26,6 +26,15 @@ func TestConformanceLease(t *testing.T) {
 	locktest.Run(t, suite(server, "lease", server.Addr(), server.URL()))
 }
 
+func TestConformanceLeaseOverTLS(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	server := testserver.StartPostgresWithTLS(t, "max_connections=400")
+	migrate(t, server)
+	locktest.Run(t, suite(server, "lease", server.Addr(), server.URL()))
+}
+
 // The same suite through a pooler, with pgx in its default mode, which prepares statements.
 func TestConformanceLeaseThroughPgBouncer(t *testing.T) {
 	t.Parallel()

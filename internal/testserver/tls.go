@@ -1,0 +1,95 @@
+package testserver
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+	"time"
+)
+
+// StartPostgresWithTLS is like StartPostgres, but its URL requires TLS.
+func StartPostgresWithTLS(tb testing.TB, settings ...string) *Postgres {
+	tb.Helper()
+	file := certificateFile(tb, "postgres")
+	own := []string{"ssl=on", "ssl_cert_file=" + file, "ssl_key_file=" + file}
+	s := StartPostgres(tb, append(own, settings...)...)
+	s.client.RawQuery = "sslmode=require"
+	return s
+}
+
+// StartMySQLWithTLS is like StartMySQL, but its DSN requires TLS.
+func StartMySQLWithTLS(tb testing.TB, args ...string) *MySQL {
+	tb.Helper()
+	file := certificateFile(tb, "mysql")
+	s := StartMySQL(tb, append([]string{"--ssl-cert=" + file, "--ssl-key=" + file}, args...)...)
+	s.client.TLSConfig = "skip-verify"
+	return s
+}
+
+// ListenTLS opens a second port, with TLS and a self-signed certificate, until the server ends.
+func (r *Redis) ListenTLS() (addr string) {
+	r.tb.Helper()
+	r.mine()
+	if len(r.Do("CONFIG", "GET", "tls-port").([]any)) == 0 {
+		Missing(r.tb, "redis-server was built without TLS")
+	}
+	port, err := nextPort()
+	if err != nil {
+		r.tb.Fatalf("testserver: %v", err)
+	}
+	file := certificateFile(r.tb, "redis")
+	r.Do("CONFIG", "SET", "tls-cert-file", file, "tls-key-file", file, "tls-auth-clients", "no")
+	r.Do("CONFIG", "SET", "tls-port", strconv.Itoa(port))
+	return loopback(port)
+}
+
+// certificateFile returns a file with a certificate and its key. If the test runs as root, the file
+// belongs to user, because PostgreSQL refuses a key that others can read.
+func certificateFile(tb testing.TB, user string) string {
+	tb.Helper()
+	text, err := selfSigned()
+	if err != nil {
+		tb.Fatalf("testserver: %v", err)
+	}
+	as, err := unprivileged(user)
+	if err != nil {
+		tb.Fatalf("testserver: %v", err)
+	}
+	dir := tempDir(tb)
+	file := filepath.Join(dir, "server.pem")
+	if err = errors.Join(os.WriteFile(file, text, 0o600), as.own(file), as.own(dir)); err != nil {
+		tb.Fatalf("testserver: %v", err)
+	}
+	return file
+}
+
+// selfSigned returns a new certificate and its key as PEM.
+func selfSigned() ([]byte, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	template := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: "testserver"},
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().Add(24 * time.Hour),
+	}
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	if err != nil {
+		return nil, err
+	}
+	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})...), nil
+}
