@@ -212,6 +212,7 @@ cross:
 	[ "$$(go env GOOS)/$$(go env GOARCH)" != linux/amd64 ] || GOARCH=386 go test -short -vet=off ./mem
 	GOOS=darwin go build $$(go list ./... | grep -v /internal/)
 	GOOS=windows go build $$(go list ./... | grep -v -e /internal/ -e /cmd/)
+	GOOS=windows go -C examples build -o /dev/null ./coupon
 
 # As root on Debian or Ubuntu, installs the servers that this machine lacks.
 .PHONY: servers short-servers conda-servers

@@ -1,4 +1,4 @@
-//go:build openfence
+//go:build unix && openfence
 
 package main
 
