@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -55,8 +56,11 @@ func TestMain(m *testing.M) {
 // needsProc skips a test that looks for processes in /proc, which macOS does not have.
 func needsProc(t *testing.T) {
 	t.Helper()
-	if !exists("/proc/self/stat") {
+	if runtime.GOOS != "linux" {
 		t.Skip("needs the /proc of Linux")
+	}
+	if !exists("/proc/self/stat") {
+		Missing(t, "/proc is not mounted")
 	}
 }
 
