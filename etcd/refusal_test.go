@@ -98,6 +98,27 @@ func campaign(t *testing.T, l fencelock.Locker, name string) *elect.Election {
 	return election
 }
 
+// etcd 3.4 accepts the heartbeats of a client without a user, but refuses its release.
+func TestAnotherProcessLeadsAfterAuthenticationIsTurnedOn(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	const ttl = 18 * time.Second // the pauses of an election are too short to make it idle
+	e := testserver.StartOldEtcd(t)
+	c := client(t, e.Addr())
+	l, err := etcd.New(c, fencelock.TTL(ttl))
+	testlock.Open(t, l, err)
+	t.Cleanup(func() { _ = c.Close() }) // or Close would try to revoke the lease for a TTL
+	old := campaign(t, l, "leader")
+	eventually(t, old.IsLeader, "the process without a user leads")
+
+	e.RequirePassword("fencelock/")
+	next := campaign(t, openAs(t, e), "leader")
+	require.Eventually(t, next.IsLeader, 4*ttl, 50*time.Millisecond, "the old lease must end")
+	require.False(t, old.IsLeader())
+}
+
 // The old leader goes on trying with its old password. That must not keep its lease alive.
 func TestAnotherProcessLeadsAfterThePasswordHasChanged(t *testing.T) {
 	if testing.Short() {

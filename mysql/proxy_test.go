@@ -9,6 +9,7 @@ import (
 	"github.com/fencelock/fencelock/mysql"
 )
 
+// The spy is a stand-in for ProxySQL, which the tests cannot install.
 func TestTheErrorOfAProxyThatSplitsReadsSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	db, sp := spyOn(t, database(t).DSN())

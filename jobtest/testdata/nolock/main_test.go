@@ -1,4 +1,4 @@
-package shop
+package main
 
 import (
 	"context"
@@ -22,7 +22,6 @@ func TestIncrementWithoutALock(t *testing.T) {
 	jobtest.Run(t, reset, read, func(ctx context.Context, p *jobtest.Process) error {
 		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: p.DialContext})
 		defer client.Close()
-		n, _ := client.Get(ctx, "n").Int()
-		return client.Set(ctx, "n", n+1, 0).Err()
+		return increment(ctx, client)
 	})
 }
