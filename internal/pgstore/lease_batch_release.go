@@ -28,42 +28,69 @@ RETURNING encode(key, 'hex'), ` + notifyFirst
 // one read shows their rows, and [judge] says what each row means. That read comes before any single
 // release, because the row of a busy name soon forgets who has released it.
 func (l *Leases) ReleaseAll(ctx context.Context, rs []lease.Request, gs []lease.Grant, result func(int, error)) {
-	limit := lease.CallTimeout(rs[0].TTL)
-	step, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	freed, sent := l.table.releaseUnlocked(step, attemptsOf(rs))
-
-	var rest []release
+	all := make([]release, len(rs))
 	for i, a := range attemptsOf(rs) {
-		r := release{index: i, attempt: a, grant: gs[i], freed: freed[keyOf(a)]}
+		all[i] = release{attempt: a, grant: gs[i], report: func(err error) { result(i, err) }}
+	}
+	rest, sent := l.releaseAtOnce(ctx, all)
+	if err := l.readRows(ctx, rest); err != nil {
+		for _, r := range rest {
+			r.report(err)
+		}
+		return
+	}
+	groups := byVerdict(rest, sent, time.Now())
+	for v := range stillOurs {
+		for _, r := range groups[v] {
+			r.report(l.finish(ctx, r, v, sent))
+		}
+	}
+	l.releaseOurs(ctx, groups[stillOurs], sent)
+}
+
+// releaseAtOnce sends one statement, reports the releases that it completes, and returns the rest.
+func (l *Leases) releaseAtOnce(ctx context.Context, releases []release) (rest []release, _ outcome) {
+	ctx, cancel := releases[0].limit(ctx)
+	defer cancel()
+	freed, sent := l.table.releaseUnlocked(ctx, attemptsIn(releases))
+	for _, r := range releases {
+		r.freed = freed[keyOf(r.attempt)]
 		if r.freed && !r.takeMayArrive() {
-			result(i, nil)
+			r.report(nil)
 		} else {
 			rest = append(rest, r)
 		}
 	}
-	if err := l.readRows(ctx, rest, limit); err != nil {
-		for _, r := range rest {
-			result(r.index, err)
-		}
-		return
+	return rest, sent
+}
+
+// releaseOurs releases the leases that are stillOurs. The first goes alone, and so waits for its
+// row. Usually one transaction, such as our own renewal, has locked all of the rows, so one more
+// statement frees the others. In turn, hundreds of them could outlast ctx on a healthy server.
+func (l *Leases) releaseOurs(ctx context.Context, ours []release, sent outcome) {
+	if len(ours) > 2 {
+		ours[0].report(l.finish(ctx, ours[0], stillOurs, sent))
+		var again outcome
+		ours, again = l.releaseAtOnce(ctx, ours[1:])
+		sent = max(sent, again)
 	}
-	for v, releases := range byVerdict(rest, sent, time.Now()) {
-		for _, r := range releases {
-			result(r.index, l.finish(ctx, r, verdict(v), sent))
+	for _, r := range ours {
+		if r.freed {
+			r.report(l.finish(ctx, r, needsTombstone, sent))
+		} else {
+			r.report(l.finish(ctx, r, stillOurs, sent))
 		}
 	}
 }
 
-// readRows sets the row of each release. It sends nothing if there is none.
-func (l *Leases) readRows(ctx context.Context, releases []release, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	as := make([]sqllease.Attempt, len(releases))
-	for i, r := range releases {
-		as[i] = r.attempt
+// readRows sets the row of each release.
+func (l *Leases) readRows(ctx context.Context, releases []release) error {
+	if len(releases) == 0 {
+		return nil
 	}
-	rows, err := l.table.Read(ctx, as)
+	ctx, cancel := releases[0].limit(ctx)
+	defer cancel()
+	rows, err := l.table.Read(ctx, attemptsIn(releases))
 	if err != nil && l.table.IsClosed(err) {
 		return lease.Final(err)
 	}
@@ -75,7 +102,7 @@ func (l *Leases) readRows(ctx context.Context, releases []release, limit time.Du
 
 // finish acts on a verdict, and returns the result of the release.
 func (l *Leases) finish(ctx context.Context, r release, v verdict, sent outcome) error {
-	ctx, cancel := context.WithTimeout(ctx, lease.CallTimeout(r.attempt.TTL))
+	ctx, cancel := r.limit(ctx)
 	defer cancel()
 	switch v {
 	case released:
@@ -124,4 +151,17 @@ func (t *leaseTable) releaseUnlocked(ctx context.Context, as []sqllease.Attempt)
 		return freed, interrupted
 	}
 	return freed, answered
+}
+
+// limit returns the ctx for one request.
+func (r release) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, lease.CallTimeout(r.attempt.TTL))
+}
+
+func attemptsIn(releases []release) []sqllease.Attempt {
+	as := make([]sqllease.Attempt, len(releases))
+	for i, r := range releases {
+		as[i] = r.attempt
+	}
+	return as
 }

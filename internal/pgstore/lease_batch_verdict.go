@@ -10,7 +10,7 @@ import (
 
 // This file decides what a row means for one release of a batch. It sends nothing.
 
-// outcome is what we know of the statement releaseLeases.
+// outcome is what we know of the statement releaseLeases. A greater one leaves more doubt.
 type outcome int
 
 const (
@@ -21,7 +21,7 @@ const (
 
 // release is one lease of a batch of releases.
 type release struct {
-	index   int // in the batch
+	report  func(error) // gives its result to the engine
 	attempt sqllease.Attempt
 	grant   lease.Grant
 	freed   bool         // the statement has returned its key
@@ -38,7 +38,7 @@ const (
 	undecided                     // it is gone, but perhaps only since we sent the release
 	notSeen                       // the server does not know the grant; a single release decides
 	needsTombstone                // we have freed it, but a late copy of its Take must be refused
-	stillOurs                     // the row was locked or the statement failed; release it alone
+	stillOurs                     // the row was locked or the statement failed; release it again
 	verdicts                      // how many there are
 )
 

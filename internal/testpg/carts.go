@@ -33,6 +33,7 @@ func RunCarts(t *testing.T, c Client) {
 		"ReleasesOnADeadConnection": c.aDeadConnectionHidesNoLoss,
 		"NeverHearsOfItsRelease":    c.anUnansweredReleaseIsNoLoss,
 		"NeverHearsOfASkippedRow":   c.aSkippedRowInventsNoLoss,
+		"MeetsItsOwnRenewal":        c.aBriefLockOnAllRowsCostsFewRequests,
 		"MeetsALockedRow":           c.aLockedRowDelaysOnlyItsOwnResult,
 		"OutlastsStatementTimeout":  c.aCartOutlastsStatementTimeout,
 		"Overlapping": func(t *testing.T, db *testserver.Postgres) {
@@ -167,7 +168,7 @@ func (c Client) aCartReportsALoss(t *testing.T, db *testserver.Postgres) {
 func (c Client) aLostReplyToTheReleaseIsNoLoss(t *testing.T, db *testserver.Postgres) {
 	r := newRelay(t, db.Addr())
 	l := c.Lease(t, db.Via(r.addr())+c.Pooler, fencelock.TTL(time.Hour), pg.Schema("public"))
-	for _, faults := range []map[int]fault{{1: lostReply}, {1: lostRequest, 2: refused}} {
+	for _, faults := range []map[int]fault{{1: lostReply}, {1: lostRequest, 2: refused, 5: refused}} {
 		require.NoError(t, fencelock.WithLocks(t.Context(), l, cartOf("", 10), func(context.Context, []fencelock.Token) error {
 			r.reset(func(n int, _ []byte) fault {
 				if n == 8 {
@@ -236,8 +237,31 @@ func (c Client) aLockedRowDelaysOnlyItsOwnResult(t *testing.T, db *testserver.Po
 	require.ErrorIs(t, <-result, fencelock.ErrLost)
 }
 
+// The Locker's own renewal locks all rows for a moment. To release them in turn could then take
+// longer than WithLocks waits, which would hide the loss of the names in a later batch.
+func (c Client) aBriefLockOnAllRowsCostsFewRequests(t *testing.T, db *testserver.Postgres) {
+	r := newRelay(t, db.Addr())
+	l := c.Lease(t, db.Via(r.addr())+c.Pooler, fencelock.TTL(time.Hour), pg.Schema("public"))
+	conn, err := pgx.Connect(t.Context(), db.URL())
+	require.NoError(t, err)
+	defer func() { _ = conn.Close(t.Context()) }()
+	require.NoError(t, fencelock.WithLocks(t.Context(), l, cartOf("", 20), func(ctx context.Context, _ []fencelock.Token) error {
+		_, err = conn.Exec(ctx, "BEGIN; SELECT FROM fencelock_locks FOR UPDATE")
+		r.reset(func(n int, _ []byte) fault {
+			if n == 3 { // the first single release
+				assert.NoError(t, conn.Close(t.Context()))
+			}
+			return passed
+		})
+		return err
+	}))
+	require.Equal(t, 4, len(r.reset(nil)))
+	require.Empty(t, leased(db))
+}
+
 // The trigger stands for a statement_timeout that is enough for one row, but not for several.
 func (c Client) aCartOutlastsStatementTimeout(t *testing.T, db *testserver.Postgres) {
+	skipTimeouts(t)
 	db.Exec(`CREATE FUNCTION time_out() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 			IF count(*) > 1 FROM changed THEN PERFORM pg_sleep(0.2); RAISE query_canceled; END IF;
 			RETURN NULL;
