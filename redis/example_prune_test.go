@@ -33,12 +33,16 @@ func ExampleFence_Prune() {
 
 // pruneHourly does nothing if any process has begun to prune within the last hour.
 func pruneHourly(ctx context.Context, locker fencelock.Locker, fence *redis.Fence) error {
+	const age = 6 * time.Hour
 	err := fencelock.WithLock(ctx, locker, "prune", func(ctx context.Context, _ fencelock.Token) error {
-		_, err := fence.Prune(ctx, 6*time.Hour)
+		_, err := fence.Prune(ctx, age)
 		return err
 	}, fencelock.Wait(0), fencelock.MinHold(time.Hour))
 	if errors.Is(err, fencelock.ErrHeld) {
 		return nil
+	}
+	if goredis.HasErrorPrefix(err, "OOM") { // a full server refuses the lock, which only saves work
+		_, err = fence.Prune(ctx, age)
 	}
 	return err
 }

@@ -35,7 +35,8 @@ const (
 
 // Prunable lets [Fence.Prune] delete the records of a [Fence]. Use it if you have a name for each
 // order or session, and hold its lock briefly. It is for [NewFence] only. An ACL must allow all
-// keys that begin with the prefix.
+// keys that begin with the prefix. Each call uses one more key, so even Admit can fail with TRYAGAIN
+// while a cluster moves its hash slot.
 //
 // Former holders stay refused, even if the server's clock jumps: each hash slot remembers the
 // greatest token that Prune has deleted there, and a new or pruned name admits only greater ones.
@@ -47,12 +48,13 @@ const (
 // A token that is older than the age that you give to Prune can be refused although nobody has
 // taken over, so that error does not match [fencelock.ErrStale]. For the name of a leader, use a
 // second Fence without the option. Do the same for a name that you lock with [fencelock.Shared],
-// because a new reader can get the token of a much earlier one.
+// because a new reader can get the token of a much earlier reader.
 //
-// The tokens of all names under the prefix must rise together. Those of etcd and ZooKeeper do not
-// follow the clock, so each such cluster needs a fence with its own [fencelock.Prefix]. Do not use
-// a token source that counts from 1 for each name. If a clock is set back by more than the age, new
-// names are refused until the tokens catch up, or you [reset the fence].
+// A new token of any name under the prefix must be greater than the old tokens of all other names.
+// Those of etcd and ZooKeeper do not follow the clock, so each such cluster needs a fence with its
+// own [fencelock.Prefix]. Do not use a token source that counts from 1 for each name. If a clock is
+// set back by more than the age, new names are refused until the tokens catch up, or you
+// [reset the fence].
 //
 // [reset the fence]: https://github.com/fencelock/fencelock/blob/main/docs/fencing.md#if-you-move-a-lock-to-another-server
 func Prunable() fencelock.Option {
@@ -69,15 +71,17 @@ func Prunable() fencelock.Option {
 //
 // Prune may run at any time, and in several processes at once. But each call scans the whole
 // database from its beginning, with a round trip for every 1,000 keys and every 100 records. So let
-// one process call it, as in the example, and give it time to finish.
+// one process call it, as in the example, and give it time to finish. It stops at its first error,
+// so a cluster's dead master can keep it from the other masters.
 //
 // # Records that stay
 //
-// Prune keeps a record whose latest token only a Fence without the option has admitted. To get rid
-// of such a record from an earlier release, take its lock once and call Admit.
+// Prune keeps a record unless a Prunable Fence has admitted its latest token. To get rid of a record
+// from an earlier release, take its lock once and call Admit.
 //
-// It keeps a record whose token is ahead of the server's clock, in microseconds, as are those of a
-// ZooKeeper ensemble after about a hundred elections. It skips a record that a cluster is moving.
+// It keeps a record whose token is ahead of the server's clock, in microseconds. The tokens of a
+// ZooKeeper ensemble are ahead after about a hundred elections, so their records then stay. Prune
+// also skips a record that a cluster is moving.
 //
 // It finds no record whose key a hook of the client has changed. If a hook puts "acme:" before each
 // key, call Prune on a client without that hook, with the prefix "acme:fencelock/". That does not

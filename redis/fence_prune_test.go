@@ -508,3 +508,15 @@ func TestANewReaderCanGetATokenThatIsTooOld(t *testing.T) {
 	tooOld(t, f.Admit(ctx, "{a}pruned", share("{a}pruned")))
 	require.NoError(t, second.Admit(ctx, "{a}kept", share("{a}kept")))
 }
+
+func TestTheExampleOfPruneFreesAFullServer(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	client := dial(t, s.Addr())
+	f := newFence(t, client, prunable)
+	require.NoError(t, f.Admit(long(t), "n", 7))
+	stepClock(t, s, 7*time.Hour)
+	s.Do("CONFIG", "SET", "maxmemory", "1")
+	require.NoError(t, pruneHourly(long(t), open(t, client), f))
+	tooOld(t, f.Admit(long(t), "n", 7))
+}

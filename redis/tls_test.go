@@ -102,7 +102,7 @@ func TestALockOutlivesItsIdleTLSConnections(t *testing.T) {
 			s := testserver.StartRedis(t)
 			client := goredis.NewFailoverClient(&goredis.FailoverOptions{
 				MasterName: "main", SentinelAddrs: []string{testserver.RedisSentinel(t, s)},
-				PoolSize: size, Dialer: tlsDialer(s),
+				PoolSize: size, Dialer: tlsDialer(s), ReadTimeout: patience,
 			})
 			t.Cleanup(func() { _ = client.Close() })
 			run(t, s, client, client)
@@ -111,7 +111,7 @@ func TestALockOutlivesItsIdleTLSConnections(t *testing.T) {
 			t.Parallel()
 			cluster := testserver.RedisCluster(t)
 			client := goredis.NewClusterClient(&goredis.ClusterOptions{
-				Addrs: cluster.Addrs(), PoolSize: size, Dialer: tlsDialer(cluster.Nodes...),
+				Addrs: cluster.Addrs(), PoolSize: size, Dialer: tlsDialer(cluster.Nodes...), ReadTimeout: patience,
 			})
 			t.Cleanup(func() { _ = client.Close() })
 			master, err := client.MasterForKey(long(t), "fencelock/n")
