@@ -24,28 +24,47 @@ ON CONFLICT (key) DO UPDATE SET owner = NULL, expires_at = clock_timestamp(),
 	released = l.released[greatest(cardinality(l.released) - 30, 1):] || l.owner
 RETURNING encode(key, 'hex'), ` + notifyFirst
 
-// ReleaseAll implements lease.Batcher. One statement frees the leases. If it leaves any in doubt,
-// one read shows their rows, and [judge] says what each row means. That read comes before any single
-// release, because the row of a busy name soon forgets who has released it.
+// ReleaseAll implements lease.Batcher.
 func (l *Leases) ReleaseAll(ctx context.Context, rs []lease.Request, gs []lease.Grant, result func(int, error)) {
 	all := make([]release, len(rs))
 	for i, a := range attemptsOf(rs) {
 		all[i] = release{attempt: a, grant: gs[i], report: func(err error) { result(i, err) }}
 	}
-	rest, sent := l.releaseAtOnce(ctx, all)
+	ours, sent := l.releaseRound(ctx, all, answered)
+	if len(ours) > 2 {
+		// Usually one transaction, such as our own renewal, has locked all of these rows. A single
+		// release waits for it, and a second round frees the others. In turn, hundreds of names
+		// could outlast ctx on a healthy server.
+		l.finish(ctx, ours[0], stillOurs, sent)
+		ours, sent = l.releaseRound(ctx, ours[1:], sent)
+	}
+	for _, r := range ours {
+		l.finish(ctx, r, stillOurs, sent)
+	}
+}
+
+// releaseRound reports all releases except those that are stillOurs, which it returns. earlier is
+// the outcome of the round before.
+//
+// One statement frees the leases. If it leaves any in doubt, one read shows their rows, and [judge]
+// says what each row means. That read comes before any single release, because the row of a busy
+// name soon forgets who has released it.
+func (l *Leases) releaseRound(ctx context.Context, releases []release, earlier outcome) ([]release, outcome) {
+	rest, sent := l.releaseAtOnce(ctx, releases)
+	sent = max(sent, earlier)
 	if err := l.readRows(ctx, rest); err != nil {
 		for _, r := range rest {
 			r.report(err)
 		}
-		return
+		return nil, sent
 	}
 	groups := byVerdict(rest, sent, time.Now())
-	for v := range stillOurs {
+	for v := range stillOurs { // each verdict before that one
 		for _, r := range groups[v] {
-			r.report(l.finish(ctx, r, v, sent))
+			l.finish(ctx, r, v, sent)
 		}
 	}
-	l.releaseOurs(ctx, groups[stillOurs], sent)
+	return groups[stillOurs], sent
 }
 
 // releaseAtOnce sends one statement, reports the releases that it completes, and returns the rest.
@@ -62,25 +81,6 @@ func (l *Leases) releaseAtOnce(ctx context.Context, releases []release) (rest []
 		}
 	}
 	return rest, sent
-}
-
-// releaseOurs releases the leases that are stillOurs. The first goes alone, and so waits for its
-// row. Usually one transaction, such as our own renewal, has locked all of the rows, so one more
-// statement frees the others. In turn, hundreds of them could outlast ctx on a healthy server.
-func (l *Leases) releaseOurs(ctx context.Context, ours []release, sent outcome) {
-	if len(ours) > 2 {
-		ours[0].report(l.finish(ctx, ours[0], stillOurs, sent))
-		var again outcome
-		ours, again = l.releaseAtOnce(ctx, ours[1:])
-		sent = max(sent, again)
-	}
-	for _, r := range ours {
-		if r.freed {
-			r.report(l.finish(ctx, r, needsTombstone, sent))
-		} else {
-			r.report(l.finish(ctx, r, stillOurs, sent))
-		}
-	}
 }
 
 // readRows sets the row of each release.
@@ -100,28 +100,26 @@ func (l *Leases) readRows(ctx context.Context, releases []release) error {
 	return err
 }
 
-// finish acts on a verdict, and returns the result of the release.
-func (l *Leases) finish(ctx context.Context, r release, v verdict, sent outcome) error {
+// finish acts on a verdict, and reports the result of the release.
+func (l *Leases) finish(ctx context.Context, r release, v verdict, sent outcome) {
 	ctx, cancel := r.limit(ctx)
 	defer cancel()
+	var err error
 	switch v {
 	case released:
-		return nil
 	case lost:
-		return r.row.Standing(r.attempt.Attempt).Lost()
+		err = r.row.Standing(r.attempt.Attempt).Lost()
 	case undecided:
-		return context.DeadlineExceeded
+		err = context.DeadlineExceeded
 	case needsTombstone:
-		return l.Undo(ctx, r.attempt.Request)
-	case stillOurs:
-		err := l.Release(ctx, r.attempt.Request, r.grant)
-		if errors.Is(err, fencelock.ErrLost) && r.mayHaveEndedSinceRead(sent, time.Now()) {
-			return nil
-		}
-		return err
-	default: // notSeen
-		return l.Release(ctx, r.attempt.Request, r.grant)
+		err = l.Undo(ctx, r.attempt.Request)
+	case notSeen, stillOurs:
+		err = l.Release(ctx, r.attempt.Request, r.grant)
 	}
+	if errors.Is(err, fencelock.ErrLost) && r.mayHaveEndedSinceRead(sent, time.Now()) {
+		err = nil
+	}
+	r.report(err)
 }
 
 // releaseUnlocked runs releaseLeases, and returns the keys that it is known to have freed. It returns

@@ -26,6 +26,7 @@ type release struct {
 	grant   lease.Grant
 	freed   bool         // the statement has returned its key
 	row     sqllease.Row // as read after the statement
+	wasOurs bool         // a read has found it stillOurs, so it has outlasted the work
 }
 
 // verdict is what a row means for a release. ReleaseAll acts on them in this order, so that a
@@ -47,6 +48,7 @@ func byVerdict(releases []release, sent outcome, now time.Time) (groups [verdict
 	ran := mayHaveRun(releases)
 	for _, r := range releases {
 		v := judge(r, sent, ran, now)
+		r.wasOurs = r.wasOurs || v == stillOurs
 		groups[v] = append(groups[v], r)
 	}
 	return groups
@@ -87,7 +89,7 @@ func mayHaveRun(releases []release) bool {
 // mayHaveEndedSinceRead reports whether a late copy of the statement, or the TTL, explains why a
 // lease that was stillOurs is gone. Any other loss is real: the read may have come from a standby.
 func (r release) mayHaveEndedSinceRead(sent outcome, now time.Time) bool {
-	return sent != answered || r.mayHaveExpired(now)
+	return r.wasOurs && (sent != answered || r.mayHaveExpired(now))
 }
 
 func (r release) takeMayArrive() bool { return sqllease.StateOf(r.grant).MayArrive }

@@ -76,7 +76,9 @@ func TestWhichRowsAllowThatTheStatementHasRun(t *testing.T) {
 }
 
 func TestOnlyALateCopyOrTheTTLExcusesALossAfterTheRead(t *testing.T) {
-	r := releaseWith(ownRow)
+	groups := byVerdict([]release{releaseWith(ownRow), releaseWith(takenRow)}, interrupted, time.Now())
+	assert.False(t, groups[lost][0].mayHaveEndedSinceRead(interrupted, time.Now()), "lost before the read")
+	r := groups[stillOurs][0]
 	assert.False(t, r.mayHaveEndedSinceRead(answered, r.grant.Since))
 	assert.True(t, r.mayHaveEndedSinceRead(answered, r.grant.Since.Add(time.Minute)))
 	assert.True(t, r.mayHaveEndedSinceRead(interrupted, r.grant.Since))

@@ -171,7 +171,7 @@ func (c Client) aLostReplyToTheReleaseIsNoLoss(t *testing.T, db *testserver.Post
 	for _, faults := range []map[int]fault{{1: lostReply}, {1: lostRequest, 2: refused, 5: refused}} {
 		require.NoError(t, fencelock.WithLocks(t.Context(), l, cartOf("", 10), func(context.Context, []fencelock.Token) error {
 			r.reset(func(n int, _ []byte) fault {
-				if n == 8 {
+				if n == 6 {
 					db.Exec("UPDATE fencelock_locks SET owner = NULL, released = '{}'")
 				}
 				return faults[n]
@@ -242,21 +242,23 @@ func (c Client) aLockedRowDelaysOnlyItsOwnResult(t *testing.T, db *testserver.Po
 func (c Client) aBriefLockOnAllRowsCostsFewRequests(t *testing.T, db *testserver.Postgres) {
 	r := newRelay(t, db.Addr())
 	l := c.Lease(t, db.Via(r.addr())+c.Pooler, fencelock.TTL(time.Hour), pg.Schema("public"))
-	conn, err := pgx.Connect(t.Context(), db.URL())
-	require.NoError(t, err)
-	defer func() { _ = conn.Close(t.Context()) }()
-	require.NoError(t, fencelock.WithLocks(t.Context(), l, cartOf("", 20), func(ctx context.Context, _ []fencelock.Token) error {
-		_, err = conn.Exec(ctx, "BEGIN; SELECT FROM fencelock_locks FOR UPDATE")
-		r.reset(func(n int, _ []byte) fault {
-			if n == 3 { // the first single release
-				assert.NoError(t, conn.Close(t.Context()))
-			}
-			return passed
-		})
-		return err
-	}))
-	require.Equal(t, 4, len(r.reset(nil)))
-	require.Empty(t, leased(db))
+	for second, requests := range map[fault]int{passed: 4, lostReply: 6} {
+		conn, err := pgx.Connect(t.Context(), db.URL())
+		require.NoError(t, err)
+		defer func() { _ = conn.Close(t.Context()) }()
+		require.NoError(t, fencelock.WithLocks(t.Context(), l, cartOf("", 20), func(ctx context.Context, _ []fencelock.Token) error {
+			_, err = conn.Exec(ctx, "BEGIN; SELECT FROM fencelock_locks FOR UPDATE")
+			r.reset(func(n int, _ []byte) fault {
+				if n == 3 { // the first single release
+					assert.NoError(t, conn.Close(t.Context()))
+				}
+				return only(4, second)(n, nil)
+			})
+			return err
+		}))
+		require.Equal(t, requests, len(r.reset(nil)), second)
+		require.Empty(t, leased(db))
+	}
 }
 
 // The trigger stands for a statement_timeout that is enough for one row, but not for several.
