@@ -31,7 +31,8 @@ func ExampleFence_Prune() {
 	}
 }
 
-// pruneHourly does nothing if any process has begun to prune within the last hour.
+// pruneHourly does nothing if any process has begun to prune within the last hour. But while the
+// server is full, every call prunes.
 func pruneHourly(ctx context.Context, locker fencelock.Locker, fence *redis.Fence) error {
 	const age = 6 * time.Hour
 	err := fencelock.WithLock(ctx, locker, "prune", func(ctx context.Context, _ fencelock.Token) error {

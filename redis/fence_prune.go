@@ -36,7 +36,7 @@ const (
 // Prunable lets [Fence.Prune] delete the records of a [Fence]. Use it if you have a name for each
 // order or session, and hold its lock briefly. It is for [NewFence] only. An ACL must allow all
 // keys that begin with the prefix. Each call uses one more key, so even Admit can fail with TRYAGAIN
-// while a cluster moves its hash slot.
+// while a cluster moves the name's hash slot.
 //
 // Former holders stay refused, even if the server's clock jumps: each hash slot remembers the
 // greatest token that Prune has deleted there, and a new or pruned name admits only greater ones.
@@ -50,7 +50,7 @@ const (
 // second Fence without the option. Do the same for a name that you lock with [fencelock.Shared],
 // because a new reader can get the token of a much earlier reader.
 //
-// A new token of any name under the prefix must be greater than the old tokens of all other names.
+// A new token of any name under the prefix must be greater than every token that Prune has deleted.
 // Those of etcd and ZooKeeper do not follow the clock, so each such cluster needs a fence with its
 // own [fencelock.Prefix]. Do not use a token source that counts from 1 for each name. If a clock is
 // set back by more than the age, new names are refused until the tokens catch up, or you
@@ -72,7 +72,7 @@ func Prunable() fencelock.Option {
 // Prune may run at any time, and in several processes at once. But each call scans the whole
 // database from its beginning, with a round trip for every 1,000 keys and every 100 records. So let
 // one process call it, as in the example, and give it time to finish. It stops at its first error,
-// so a cluster's dead master can keep it from the other masters.
+// so a cluster's dead master can keep it from reaching the other masters.
 //
 // # Records that stay
 //
