@@ -115,9 +115,9 @@ func (l *Leases) finish(ctx context.Context, r release, v verdict, sent outcome)
 		err = l.Undo(ctx, r.attempt.Request)
 	case notSeen, stillOurs:
 		err = l.Release(ctx, r.attempt.Request, r.grant)
-	}
-	if errors.Is(err, fencelock.ErrLost) && r.mayHaveEndedSinceRead(sent, time.Now()) {
-		err = nil
+		if errors.Is(err, fencelock.ErrLost) && r.mayHaveEndedSinceRead(sent, time.Now()) {
+			err = nil
+		}
 	}
 	r.report(err)
 }

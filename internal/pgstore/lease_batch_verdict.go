@@ -34,7 +34,7 @@ type release struct {
 type verdict int
 
 const (
-	released       verdict = iota // we have freed the lease
+	released       verdict = iota // we have freed the lease, or it has ended after the work
 	lost                          // the lease had ended before our release
 	undecided                     // it is gone, but perhaps only since we sent the release
 	notSeen                       // the server does not know the grant; a single release decides
@@ -56,17 +56,19 @@ func byVerdict(releases []release, sent outcome, now time.Time) (groups [verdict
 
 // judge returns the verdict on r. ran is the result of mayHaveRun for its batch.
 func judge(r release, sent outcome, ran bool, now time.Time) verdict {
-	freed := r.freed || r.row.Released
+	ours, seen := r.row.Owner == r.attempt.Attempt, r.row.HasSeen(r.grant.Last)
+	endedAfterWork := !ours && seen && r.mayHaveEndedSinceRead(sent, now)
+	freed := r.freed || r.row.Released || endedAfterWork
 	switch {
 	case freed && r.takeMayArrive():
 		return needsTombstone
 	case freed:
 		return released
-	case r.row.Owner == r.attempt.Attempt:
+	case ours:
 		return stillOurs
 	case r.row.Cancelled: // by Break, which finds only a lease that is held
 		return lost
-	case !r.row.HasSeen(r.grant.Last):
+	case !seen:
 		return notSeen
 	case sent == unanswered && r.hasSuccessor() && (ran || r.mayHaveExpired(now)):
 		// While we waited, later holders may have pushed our release out of the row, or the lease

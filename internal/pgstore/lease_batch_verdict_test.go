@@ -33,27 +33,33 @@ func TestWhatARowMeansForARelease(t *testing.T) {
 		row                   sqllease.Row
 		sent                  outcome
 		freed, mayArrive, ran bool
+		wasOurs               bool
 		age                   time.Duration
 		want                  verdict
 	}{
-		"the reply was lost":         {row: releasedRow, sent: interrupted, want: released},
-		"its Take may arrive":        {row: releasedRow, mayArrive: true, want: needsTombstone},
-		"freed, and forgotten":       {row: takenRow, freed: true, mayArrive: true, want: needsTombstone},
-		"the row was locked":         {row: ownRow, want: stillOurs},
-		"expired, but not taken":     {row: ownRow, sent: unanswered, age: time.Hour, want: stillOurs},
-		"broken":                     {row: brokenRow, want: lost},
-		"taken":                      {row: takenRow, ran: true, age: time.Hour, want: lost},
-		"taken after a failover":     {row: takenRow, sent: interrupted, ran: true, want: lost},
-		"no row":                     {want: notSeen},
-		"the server is behind":       {row: olderRow, sent: unanswered, ran: true, want: notSeen},
-		"silence, and broken":        {row: brokenRow, sent: unanswered, ran: true, want: lost},
-		"silence, and no successor":  {row: clearedRow, sent: unanswered, ran: true, want: lost},
-		"silence, and taken before":  {row: takenRow, sent: unanswered, want: lost},
-		"silence, perhaps forgotten": {row: takenRow, sent: unanswered, ran: true, want: undecided},
-		"silence, perhaps expired":   {row: takenRow, sent: unanswered, age: time.Minute, want: undecided},
+		"the reply was lost":          {row: releasedRow, sent: interrupted, want: released},
+		"its Take may arrive":         {row: releasedRow, mayArrive: true, want: needsTombstone},
+		"freed, and forgotten":        {row: takenRow, freed: true, mayArrive: true, want: needsTombstone},
+		"the row was locked":          {row: ownRow, want: stillOurs},
+		"expired, but not taken":      {row: ownRow, sent: unanswered, age: time.Hour, want: stillOurs},
+		"broken":                      {row: brokenRow, want: lost},
+		"taken":                       {row: takenRow, ran: true, age: time.Hour, want: lost},
+		"taken after a failover":      {row: takenRow, sent: interrupted, ran: true, want: lost},
+		"gone since the first read":   {row: takenRow, sent: unanswered, ran: true, wasOurs: true, want: released},
+		"gone, and a Take may arrive": {row: takenRow, sent: interrupted, mayArrive: true, wasOurs: true, want: needsTombstone},
+		"the first read was stale":    {row: takenRow, wasOurs: true, want: lost},
+		"the second read is stale":    {row: olderRow, sent: interrupted, wasOurs: true, want: notSeen},
+		"ours in both reads":          {row: ownRow, sent: interrupted, wasOurs: true, want: stillOurs},
+		"no row":                      {want: notSeen},
+		"the server is behind":        {row: olderRow, sent: unanswered, ran: true, want: notSeen},
+		"silence, and broken":         {row: brokenRow, sent: unanswered, ran: true, want: lost},
+		"silence, and no successor":   {row: clearedRow, sent: unanswered, ran: true, want: lost},
+		"silence, and taken before":   {row: takenRow, sent: unanswered, want: lost},
+		"silence, perhaps forgotten":  {row: takenRow, sent: unanswered, ran: true, want: undecided},
+		"silence, perhaps expired":    {row: takenRow, sent: unanswered, age: time.Minute, want: undecided},
 	} {
 		r := releaseWith(tt.row)
-		r.freed, r.grant.State = tt.freed, sqllease.GrantState{MayArrive: tt.mayArrive}
+		r.freed, r.wasOurs, r.grant.State = tt.freed, tt.wasOurs, sqllease.GrantState{MayArrive: tt.mayArrive}
 		assert.Equal(t, tt.want, judge(r, tt.sent, tt.ran, r.grant.Since.Add(tt.age)), name)
 	}
 }
