@@ -11,6 +11,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/compat/harness"
 	"github.com/fencelock/fencelock/internal/compat/peer"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/redis"
@@ -100,8 +101,9 @@ func pruneTokensOf(t *testing.T, p harness.Process) {
 	fence := prunableFence(t, s, "{one floor}/").Strict()
 	var floor fencelock.Token
 	for _, name := range []string{"a", "a", "b", "a", "c"} {
-		// A grant reserves tokens ahead of the clock. A real age outlasts those, but a step does not.
-		passed := func() bool { return time.Since(time.UnixMicro(int64(floor))) > 0 }
+		// The first token of a grant can lag behind the clock by the size of its block. A real age
+		// outlasts that, but the test steps only the clock of the fence.
+		passed := func() bool { return time.Since(time.UnixMicro(int64(floor)+lease.MaxTokens)) > 0 }
 		require.Eventually(t, passed, time.Minute, time.Millisecond)
 
 		token := p.LockOnce(t, name)
