@@ -24,6 +24,7 @@ func printReport(w io.Writer, rows []row, compare bool) error {
 
 // published are the figures of the experiment that this one repeats, with Redisson's kind of
 // Redlock: 100 coupons, 40 users, 25 s, TTL 1 s, wait 2 s. No coupon remained in any run.
+// README.md names the article that they come from.
 const published = `    scenario  fence  sales  coupons  sold twice  refused  sold out  time-outs  p95 token
       normal   none    100      100           0        -        41        440   no token
   clock-step   none    103      100           3        -       199        344   no token
