@@ -40,7 +40,8 @@ func ExampleElection_Run() {
 		return context.Cause(ctx)
 	}
 
-	err := elect.New(locker, "scheduler").Run(ctx, func(ctx context.Context, token fencelock.Token) error {
+	election := elect.New(locker, "scheduler")
+	err := election.Run(ctx, func(ctx context.Context, token fencelock.Token) error {
 		return schedule(ctx, token) // works until ctx ends, and sends the token with each write
 	})
 	if err != nil && ctx.Err() == nil {

@@ -16,7 +16,7 @@ func TestSellAndRestock(t *testing.T) {
 	addr := startRedis(t) // a server that is only for tests
 	admin := goredis.NewClient(&goredis.Options{Addr: addr})
 	defer admin.Close()
-	reset := func() error { return admin.Set(t.Context(), "stock:7", 1, 0).Err() } // the last item
+	reset := func() error { return admin.Set(t.Context(), "stock:7", 1, 0).Err() } // one item
 	read := func() (int, error) { return admin.Get(t.Context(), "stock:7").Int() }
 
 	inShop := func(work func(context.Context, shop) error) jobtest.Job {
