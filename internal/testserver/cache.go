@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 )
 
 // cached returns the path of a file or directory that is made once a machine, or again when key has changed: key names
@@ -23,7 +24,11 @@ func cached(kind, key string, build func(path string) error) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
-	// Built under another name and renamed: test binaries of other packages may do the same now.
+	defer lockBuild(path)()
+	if exists(path) {
+		return path, nil
+	}
+	// Built under another name and renamed, so that nobody sees a part of it.
 	work, err := os.MkdirTemp(dir, "build-")
 	if err != nil {
 		return "", err
@@ -37,6 +42,17 @@ func cached(kind, key string, build func(path string) error) (string, error) {
 		return "", err
 	}
 	return path, nil
+}
+
+// lockBuild waits while another process builds path. go test ./... runs several packages at once,
+// and each would compile etcd. The lock only saves work, so we go on if the file system has none.
+func lockBuild(path string) (unlock func()) {
+	file, err := os.Create(path + ".lock")
+	if err != nil {
+		return func() {}
+	}
+	_ = syscall.Flock(int(file.Fd()), syscall.LOCK_EX)
+	return func() { _ = file.Close() }
 }
 
 // dataDir copies a server's initial data to dir/data. Making them takes a second, so it is done once a machine: init
