@@ -36,7 +36,8 @@ each = @failed=0; for m in $(or $(2),$(MODULES)); do $(1) || failed=1; done; exi
 # servers on two cores.
 test = @go run ./internal/testrun -j $(1) $(2) -- -count=1 -vet=off -timeout 30m $(3) $(TESTFLAGS)
 
-# With -short, tests that take long are skipped, and large tables run a sample.
+# With -short, tests that take long are skipped, and large tables run a sample. That is the
+# default, so a target that wants the long tests needs -short=false, or names them with -run.
 .PHONY: test test-nested test-all test-race test-go-redis test-long
 
 # The root module, which is the library and the command.
@@ -79,7 +80,7 @@ test-long:
 print-long:
 	@echo $(LONG)
 
-# The tests without -short, by folder. long-rest has all packages that no other part names.
+# The short and the long tests, by folder. long-rest has all packages that no other part names.
 long-sql.folders := pg internal/pgstore internal/sqlkit internal/sqllease examples/internal/libpq
 long-mysql.folders := mysql
 long-redis.folders := redis redlock internal/redisnode internal/model
@@ -91,16 +92,20 @@ long-kube.folders := kube clientgolock bench/clientgo
 long-mongo.folders := mongo examples/mongodb
 BY_FOLDER := long-sql long-mysql long-redis long-consensus long-compat long-cas long-s3 long-kube long-mongo
 
+# long-s3 runs every release. Without this variable, long-compat runs only the first and the last
+# release of each format.
+long-s3: export FENCELOCK_TEST_ALL_RELEASES = 1
+
 # One package at a time, because each of these keeps two cores busy with its servers.
 $(BY_FOLDER): servers conda-servers
-	$(call test,1,-only '$($@.folders)' $(MODULES),-race)
+	$(call test,1,-only '$($@.folders)' $(MODULES),-short=false -race)
 
 long-rest: servers conda-servers
-	$(call test,2,-except 'internal/torture $(foreach part,$(BY_FOLDER),$($(part).folders))' $(MODULES),-race)
+	$(call test,2,-except 'internal/torture $(foreach part,$(BY_FOLDER),$($(part).folders))' $(MODULES),-short=false -race)
 
 # Tortures every backend briefly.
 long-torture: servers
-	$(call test,1,internal/torture,-race -skip TestSabotage)
+	$(call test,1,internal/torture,-short=false -race -skip TestSabotage)
 
 # The conformance suites with the newest version of each client; go.mod names the oldest.
 test-newest: export FENCELOCK_TEST_REQUIRE = 1
@@ -133,12 +138,12 @@ test-release:
 	@scripts/conda mongod
 	@scripts/test-release
 
-# Looks for rare faults: runs the tests twenty times, without -short and with more repetitions.
+# Looks for rare faults: runs the short and the long tests twenty times, with more repetitions.
 .PHONY: soak
 soak: export FENCELOCK_TEST_REQUIRE = 1
 soak: export FENCELOCK_TEST_SOAK = 1
 soak: servers
-	go test -race -count=20 -p 1 -timeout 3h ./internal/lease ./mem ./redis ./redlock
+	go test -short=false -race -count=20 -p 1 -timeout 3h ./internal/lease ./mem ./redis ./redlock
 
 .PHONY: bench
 bench: servers

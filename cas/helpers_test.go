@@ -14,9 +14,13 @@ import (
 	"github.com/fencelock/fencelock/cas"
 	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testshort"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testshort.ByDefault()
+	goleak.VerifyTestMain(m)
+}
 
 var errBroken = errors.New("the connection broke")
 

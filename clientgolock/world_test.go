@@ -20,6 +20,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/clientgolock"
+	"github.com/fencelock/fencelock/internal/testshort"
 	"github.com/fencelock/fencelock/mem"
 )
 
@@ -33,6 +34,7 @@ const (
 
 func TestMain(m *testing.M) {
 	klog.SetLogger(textlogger.NewLogger(textlogger.NewConfig(textlogger.Output(io.Discard))))
+	testshort.ByDefault()
 	os.Exit(m.Run())
 }
 

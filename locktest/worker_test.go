@@ -8,11 +8,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testshort"
 	"github.com/fencelock/fencelock/mem"
 )
 
 func TestMain(m *testing.M) {
 	Work(func(opts ...fencelock.Option) (Locker, error) { return mem.New(mem.NewServer(), opts...) })
+	testshort.ByDefault()
 	goleak.VerifyTestMain(m)
 }
 

@@ -7,10 +7,14 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testshort"
 	"github.com/fencelock/fencelock/locktest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testshort.ByDefault()
+	goleak.VerifyTestMain(m)
+}
 
 func TestConformance(t *testing.T) {
 	locktest.RunSynctest(t, func(*testing.T) locktest.Backend { return newBackend(NewServer(), New) })

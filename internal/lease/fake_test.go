@@ -15,9 +15,13 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/testshort"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testshort.ByDefault()
+	goleak.VerifyTestMain(m)
+}
 
 // server is a backend that the tests can delay, break and look into.
 type server struct {

@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/fencelock/fencelock/internal/testshort"
 )
 
 // Main is the body of TestMain in packages that use this one: it runs the worker that the process was started for, or
 // else the tests; then it stops the shared servers and fails if a goroutine is left. It does not return.
+// The tests are short by default; see testshort.ByDefault.
 func Main(m *testing.M, opts ...goleak.Option) {
 	if name := os.Getenv(workerEnv); name != "" {
 		os.Exit(runWorker(name))
@@ -18,6 +21,7 @@ func Main(m *testing.M, opts ...goleak.Option) {
 	shared.mu.Lock()
 	shared.main = true
 	shared.mu.Unlock()
+	testshort.ByDefault()
 	code := m.Run()
 	shared.stop()
 	if code == 0 {

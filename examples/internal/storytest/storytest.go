@@ -17,6 +17,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/fencelock/fencelock/internal/testshort"
 )
 
 var programs struct {
@@ -53,6 +55,7 @@ func Main(m *testing.M) {
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)
 	}
+	testshort.ByDefault()
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		os.RemoveAll(programs.dir)
 		os.Exit(code)

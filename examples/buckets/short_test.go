@@ -1,0 +1,12 @@
+package buckets
+
+import (
+	"testing"
+
+	"github.com/fencelock/fencelock/internal/testshort"
+)
+
+func TestMain(m *testing.M) {
+	testshort.ByDefault()
+	m.Run()
+}
