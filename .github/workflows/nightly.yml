@@ -43,6 +43,7 @@ jobs:
         part: ${{ fromJSON(needs.parts.outputs.parts) }}
     env:
       PART: ${{ matrix.part }}
+      FENCELOCK_TEST_ALL_RELEASES: "1"
     steps:
       - uses: actions/checkout@v4
         with:

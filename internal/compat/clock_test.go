@@ -24,7 +24,7 @@ func TestSideBySideWhileTheRedisClockSteps(t *testing.T) {
 		step time.Duration // before the grant
 		old  bool
 	}
-	for _, r := range harness.Releases {
+	for _, r := range harness.SelectedReleases() {
 		if !r.SideBySide {
 			continue
 		}

@@ -20,7 +20,7 @@ func TestSideBySide(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
-	for _, r := range harness.Releases {
+	for _, r := range harness.SelectedReleases() {
 		if !r.SideBySide {
 			continue
 		}

@@ -47,7 +47,7 @@ func (s Records) Run(t *testing.T) {
 			t.Run("Open", func(t *testing.T) { s.open(t, r) })
 		})
 	}
-	for _, r := range Releases {
+	for _, r := range SelectedReleases() {
 		if r.Records && r.SideBySide {
 			t.Run(r.Commit+"/SideBySide", func(t *testing.T) { s.sideBySide(t, r) })
 		}
