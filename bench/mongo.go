@@ -31,9 +31,10 @@ func init() {
 // collection has a client of its own, with the write concern that package mongo forces.
 type collection struct{ *mongo.Collection }
 
-func openCollection(addrs []string, name string) (collection, error) {
+func openCollection(addrs []string, name string, opts ...*options.ClientOptions) (collection, error) {
 	durable := &writeconcern.WriteConcern{W: writeconcern.WCMajority, Journal: new(true)}
-	client, err := mongo.Connect(options.Client().SetHosts(addrs).SetDirect(true).SetWriteConcern(durable))
+	opts = append(opts, options.Client().SetHosts(addrs).SetDirect(true).SetWriteConcern(durable))
+	client, err := mongo.Connect(opts...)
 	if err != nil {
 		return collection{}, err
 	}
