@@ -22,6 +22,10 @@ const showPort = "SELECT current_setting('port')"
 func (c Client) staysOnThePrimaryBehindPgpool(t *testing.T, _ *testserver.Postgres) {
 	skipIfShort(t)
 	pair := testserver.PostgresPair(t)
+	pooled := testserver.Pgpool(t, pair)
+	for _, tables := range []string{"missing", "up to date"} {
+		require.NoError(t, c.Migrate(testlock.Long(t), pooled), "the tables are "+tables)
+	}
 	createTables(t, pair.Primary)
 	pair.WaitSynced()
 	const listed = "write_function_list = 'nextval,setval'" // then set_config counts as a read
