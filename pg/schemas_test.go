@@ -236,3 +236,11 @@ func TestFencesOfTenantsLeaveAConnectionForRenewals(t *testing.T) {
 	}
 	require.NoError(t, as("public", as("a", as("b", fourth)))(nil))
 }
+
+// Migrate would create a second set of tables, and with it a second lock for each name.
+func TestTablesOutsideTheSearchPathAreNotJustCalledMissing(t *testing.T) {
+	t.Parallel()
+	l := open(t, connect(t, database(t).URL(), param("search_path", "tenant")))
+	_, err := l.Acquire(long(t), "a")
+	require.ErrorContains(t, err, "if they exist in another schema, correct the search_path")
+}
