@@ -34,7 +34,7 @@ func scanSold(ctx context.Context, tx *sql.Tx, c cart) (sold []int, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer rows.Close()
+	defer rows.Close() //nolint:errcheck // Err reports it
 	for rows.Next() {
 		var n int
 		if err = rows.Scan(&n); err != nil {

@@ -137,17 +137,17 @@ func (w workload) employServices(ctx context.Context, m *machine, who string) ([
 		if !isChosen(who, s.kind, s.who) {
 			continue
 		}
-		r, server := runningService{service: s}, m.server(s.kind)
-		if server.missing != nil {
-			fmt.Fprintf(os.Stderr, "%s: %s is left out: %v\n", w.name, s.who, server.missing)
+		r, target := runningService{service: s}, m.server(s.kind)
+		if target.missing != nil {
+			fmt.Fprintf(os.Stderr, "%s: %s is left out: %v\n", w.name, s.who, target.missing)
 			continue
 		}
-		err := m.Try(func() { r.proxy = testserver.NewProxy(m, server.hosts[0]) })
+		err := m.Try(func() { r.proxy = testserver.NewProxy(m, target.hosts[0]) })
 		if err != nil {
 			return nil, err
 		}
-		server.hosts = []string{r.proxy.Addr()}
-		r.worker, err = employ(ctx, order{Who: s.who, Addrs: server.addrs(), Overload: w.overload})
+		target.hosts = []string{r.proxy.Addr()}
+		r.worker, err = employ(ctx, order{Who: s.who, Addrs: target.addrs(), Overload: w.overload})
 		if err != nil {
 			return nil, err
 		}
@@ -195,14 +195,14 @@ func (w workload) reportRecovery(ctx context.Context, m *machine, who string, ou
 
 func printRecovery(out io.Writer, w workload, rows []recoveryRow) {
 	const columns = "%-42s %6v %12v %11v %10v %6v %10v %6v\n"
-	fmt.Fprintf(out, "\n%s: %s\n", w.name, w.what)
-	fmt.Fprintf(out, columns, "", "jobs/s", "s to recover", "% ok before", "% ok after", "leader",
+	_, _ = fmt.Fprintf(out, "\n%s: %s\n", w.name, w.what)
+	_, _ = fmt.Fprintf(out, columns, "", "jobs/s", "s to recover", "% ok before", "% ok after", "leader",
 		"goroutines", "lag ms")
 	for _, r := range rows {
 		took := fmt.Sprint(r.Seconds)
 		if r.Seconds == notRecovered {
 			took = fmt.Sprint("over ", w.overload.After-steadyFor)
 		}
-		fmt.Fprintf(out, columns, r.Who, r.Rate, took, r.Before, r.After, r.Leader, r.Routines, r.Lag)
+		_, _ = fmt.Fprintf(out, columns, r.Who, r.Rate, took, r.Before, r.After, r.Leader, r.Routines, r.Lag)
 	}
 }
