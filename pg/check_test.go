@@ -32,6 +32,15 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+func TestRowSecurityIsAWarningOnlyForTheLocksThatNeedTheTable(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	db.Exec("ALTER TABLE fencelock_rows ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+	pool := connect(t, db.URL())
+	testlock.Check(t, open(t, pool)).Require(t, "row-security", fencelock.LevelUnknown, "CREATE POLICY")
+	testlock.Check(t, locker(t, "row", pool)).Require(t, "row-security", fencelock.LevelWarning)
+}
+
 func TestCheckBehindAPooler(t *testing.T) {
 	t.Parallel()
 	db := database(t)
