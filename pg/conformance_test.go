@@ -21,7 +21,7 @@ import (
 
 func TestConformanceLease(t *testing.T) {
 	t.Parallel()
-	server := testserver.StartPostgres(t, "max_connections=400")
+	server := testserver.StartPostgres(t, "max_connections=400").KeepConnection(t)
 	migrate(t, server)
 	locktest.Run(t, suite(server, "lease", server.Addr(), server.URL()))
 }

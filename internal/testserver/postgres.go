@@ -26,7 +26,8 @@ const postgresAdvice = "install postgresql"
 type Postgres struct {
 	*Process
 	client, admin *url.URL
-	clock         *clock // nil: cannot be stepped
+	clock         *clock          // nil: cannot be stepped
+	kept          *keptConnection // nil without KeepConnection
 }
 
 // StepClock moves the wall clock of a dedicated server, as that of a Redis.
@@ -104,7 +105,7 @@ func (s *Postgres) createDatabase() (name string) {
 }
 
 func (s *Postgres) database(name string) *Postgres {
-	return &Postgres{s.Process, withPath(s.client, name), withPath(s.admin, name), s.clock}
+	return &Postgres{s.Process, withPath(s.client, name), withPath(s.admin, name), s.clock, nil}
 }
 
 // URL returns where and as whom to connect: an ordinary user, who owns the database.

@@ -28,22 +28,36 @@ func (s *Postgres) Strings(sql string, args ...any) []string {
 
 // Try is Strings for tests that expect an error, and for goroutines that must not fail the test.
 func (s *Postgres) Try(sql string, args ...any) ([]string, error) {
+	if s.kept != nil && s.kept.busy.TryLock() {
+		defer s.kept.busy.Unlock()
+		ctx, cancel := context.WithTimeout(context.Background(), doTime)
+		defer cancel()
+		return queryConnection(ctx, s.kept.conn, sql, args)
+	}
 	return queryPostgres(s.admin.String(), sql, args)
 }
 
 func queryPostgres(url, sql string, args []any) ([]string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), doTime)
 	defer cancel()
+	c, err := dialPostgres(ctx, url)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close(ctx)
+	return queryConnection(ctx, c, sql, args)
+}
+
+func dialPostgres(ctx context.Context, url string) (*pgconn.PgConn, error) {
 	config, err := pgconn.ParseConfig(url)
 	if err != nil {
 		return nil, err
 	}
 	config.RuntimeParams["application_name"] = "testserver"
-	c, err := pgconn.ConnectConfig(ctx, config)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close(ctx)
+	return pgconn.ConnectConfig(ctx, config)
+}
+
+func queryConnection(ctx context.Context, c *pgconn.PgConn, sql string, args []any) ([]string, error) {
 	if len(args) == 0 {
 		results, err := c.Exec(ctx, sql).ReadAll()
 		if err != nil {
