@@ -14,7 +14,9 @@ const minReleases = 3
 // releaseBatch is option.Bulk.Release for a Batcher. One goroutine repeats all releases whose result
 // is unknown, so they never take more than one connection of a pool.
 func (l *Locker) releaseBatch(ctx context.Context, locks []fencelock.Lock) (results []error, stalled bool) {
-	ks := l.beginReleases(locks)
+	n, done := l.room.forBatchRelease(len(locks))
+	defer done()
+	ks := l.beginReleases(locks[:n])
 	if ks == nil {
 		return []error{locks[0].Release(ctx)}, false
 	}

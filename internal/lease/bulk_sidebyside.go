@@ -14,9 +14,17 @@ import (
 // call holds later names that others could use.
 const tryLimit = time.Second
 
-// trySideBySide makes one call for each name. It returns the locks before the first call that
-// fails, and gives back the others.
-func (b *bulk) trySideBySide(ctx context.Context, names []string, settings option.Set) []fencelock.Lock {
+// trySideBySide makes one call for each name that finds room. It returns the locks before the first
+// call that fails, and gives back the others.
+func (b *bulk) trySideBySide(
+	ctx context.Context, names []string, settings option.Set,
+) (_ []fencelock.Lock, asked int) {
+	asked, done := b.locker.room.forSideBySide(len(names))
+	defer done()
+	if asked < 2 {
+		return nil, 0
+	}
+	names = names[:asked]
 	if !settings.Given(option.Wait) || settings.Wait > tryLimit {
 		fencelock.Wait(tryLimit)(&settings)
 	}
@@ -40,7 +48,7 @@ func (b *bulk) trySideBySide(ctx context.Context, names []string, settings optio
 			b.failed[names[i]] = err
 		}
 	}
-	return locks
+	return locks, asked
 }
 
 // giveBack releases those of locks that are not nil. No work has run under them, so they have no
