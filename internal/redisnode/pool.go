@@ -1,6 +1,7 @@
 package redisnode
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"sync"
@@ -54,12 +55,18 @@ func poolOf(server Client) *pool {
 
 // halfOfPool returns half of the connections that the client may have to a server, and at least 1.
 func halfOfPool(server Client) int {
-	size := 5 * runtime.GOMAXPROCS(0) // if a wrapper hides the options: the least default of go-redis
-	if c, ok := server.(singleClient); ok {
-		size = c.Options().PoolSize
-		if limit := c.Options().MaxActiveConns; limit > 0 {
-			size = min(size, limit)
-		}
+	// If a wrapper hides the options, we assume the least default of go-redis.
+	return max(1, cmp.Or(poolSize(server), 5*runtime.GOMAXPROCS(0))/2)
+}
+
+// poolSize returns how many connections the client may have to a server, or 0 if that is hidden.
+func poolSize(server Client) int {
+	c, ok := server.(singleClient)
+	if !ok {
+		return 0
 	}
-	return max(1, size/2)
+	if limit := c.Options().MaxActiveConns; limit > 0 {
+		return min(c.Options().PoolSize, limit)
+	}
+	return c.Options().PoolSize
 }
