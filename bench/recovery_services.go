@@ -45,13 +45,12 @@ type openHandler func(ctx context.Context, addrs []string) (handler, error)
 
 // services start in this order. It keeps those on PostgreSQL apart, whose overload costs the most
 // processor time: the server forks for each connection that a cancelled statement has closed.
-// Our larger carts have more trips there, because a deadline can make WithLocks split them.
 var services = []service{
 	{"cart-5: fencelock/pg.NewLease", "pg", 5, 4, servePG},
 	{"cart-5: fencelock/redis", "redis", 5, 6, serveRedis},
-	{"cart-50: fencelock/pg.NewLease", "pg", 50, 14, servePG},
+	{"cart-50: fencelock/pg.NewLease", "pg", 50, 4, servePG},
 	{"cart-50: fencelock/redis", "redis", 50, 6, serveRedis},
-	{"cart-20: fencelock/pg.NewLease", "pg", 20, 7, servePG},
+	{"cart-20: fencelock/pg.NewLease", "pg", 20, 4, servePG},
 	{"cart-20: fencelock/redis", "redis", 20, 6, serveRedis},
 	{"cart-20: " + pgTableName, "pg", 20, 3, servePGTable},
 	{"cart-20: redislock", "redis", 20, 3, serveRedislock},
@@ -63,6 +62,7 @@ var services = []service{
 	{"fencelock/redis", "redis", 1, 3, serveRedis},
 	{"redislock", "redis", 1, 3, serveRedislock},
 	{"fencelock/mongo", "mongo", 1, 3, serveMongo},
+	{"limited: fencelock/mongo", "mongo", 1, 3, limited(serveMongo)},
 	{"mongo lease by hand", "mongo", 1, 3, serveMongoLeases},
 	{"tx-limited: fencelock/pg.WithTxLock", "pg", 1, 3, limited(serveWithTxLock)},
 	{"tx-limited: " + xactByHand, "pg", 1, 4, limited(serveXactLock)},
