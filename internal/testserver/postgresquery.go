@@ -44,7 +44,7 @@ func queryPostgres(url, sql string, args []any) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close(ctx)
+	defer func() { _ = c.Close(ctx) }()
 	return queryConnection(ctx, c, sql, args)
 }
 
