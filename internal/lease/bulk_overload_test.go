@@ -108,6 +108,45 @@ func TestCartsThatEndTogetherLetRenewalsPass(t *testing.T) {
 	})
 }
 
+func TestASmallCartOvertakesLargeOnesWithoutStarvingThem(t *testing.T) {
+	for name, c := range map[string]struct {
+		others, theirNames, ourNames int
+		limit                        time.Duration
+	}{
+		"a small one": {others: 100, theirNames: 100, ourNames: 3, limit: 300 * time.Millisecond},
+		"a large one": {others: 100, theirNames: 20, ourNames: 100, limit: 15 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPool(t, 20*time.Millisecond, func(t *testing.T, _ *pooled, l *Locker) {
+				var others sync.WaitGroup
+				defer others.Wait()
+				busy, stop := context.WithCancel(t.Context())
+				defer stop()
+				for caller := range c.others {
+					others.Go(func() {
+						for busy.Err() == nil {
+							_ = fencelock.WithLocks(busy, l, namesOf(caller)[:c.theirNames], noWork)
+						}
+					})
+				}
+				time.Sleep(3 * time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), c.limit)
+				defer cancel()
+				require.NoError(t, fencelock.WithLocks(ctx, l, namesOf(-1)[:c.ourNames], noWork))
+			})
+		})
+	}
+}
+
+func TestAShortWaitIsNotSpentOnABatchAfterTheServerHasMovedAway(t *testing.T) {
+	withPool(t, time.Millisecond, func(t *testing.T, p *pooled, l *Locker) {
+		free(t, acquire(t, l, "nearby"))
+		p.roundTrip = 60 * time.Millisecond
+		require.NoError(t, sell(t, p.server, l, fencelock.Wait(150*time.Millisecond)))
+		require.Zero(t, p.count("prefix"))
+	})
+}
+
 // fillRoom starts five calls. Three of their batches fill the room and hang, until the test ends.
 // The other two wait for room.
 func fillRoom(t *testing.T, s *server, l *Locker) {
