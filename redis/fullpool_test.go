@@ -3,6 +3,7 @@ package redis_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,24 +15,45 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
 )
 
-func TestOnlyTheAttemptsThatLeftOurQueueAreUndoneAfterAStall(t *testing.T) {
-	t.Parallel()
-	s := testserver.StartRedis(t)
+// stalled returns a Locker whose client sends no script until resume is called. An attempt for the
+// name "sent" waits in that client, and its caller has given up.
+func stalled(t *testing.T, s *testserver.Redis, opts ...fencelock.Option) (l *redis.Locker, resume func()) {
 	client := dial(t, s.Addr(), func(o *goredis.Options) { o.PoolSize = 1 })
 	first, giveUp := context.WithCancel(testlock.Long(t))
 	stall, resume := context.WithCancel(t.Context())
-	defer resume()
 	client.AddHook(around(func(ctx context.Context, _ []goredis.Cmder, next func(context.Context) error) error {
 		giveUp()
 		<-stall.Done()
 		return next(ctx)
 	}))
-	l := open(t, client, fencelock.TTL(time.Hour))
-	_, err := l.Acquire(first, "sent")
+	l = open(t, client, fencelock.TTL(time.Hour))
+	_, err := l.Acquire(first, "sent", opts...)
 	require.ErrorIs(t, err, context.Canceled)
+	return l, resume
+}
 
+func TestAnUndoOutlastsAStallThatIsLongerThanTheTTL(t *testing.T) {
+	t.Parallel()
+	ttl := fencelock.TTL(time.Second)
+	for name, opts := range map[string][]fencelock.Option{"alone": {ttl}, "shared": {ttl, fencelock.Shared()}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := testserver.StartRedis(t)
+			l, resume := stalled(t, s, opts...)
+			time.AfterFunc(1500*time.Millisecond, resume)
+			require.NoError(t, l.Close(testlock.Long(t)))
+			require.Len(t, s.Do("KEYS", "*:"+strings.Repeat("[0-9a-f]", 32)+":*"), 1, "the tombstone")
+		})
+	}
+}
+
+func TestOnlyTheAttemptsThatLeftOurQueueAreUndoneAfterAStall(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	l, resume := stalled(t, s)
 	var others sync.WaitGroup
 	for i := range 20 {
 		others.Go(func() {
