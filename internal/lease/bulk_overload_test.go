@@ -35,14 +35,14 @@ func offer(t *testing.T, l *Locker, names, calls int, gap time.Duration) (failed
 	var running sync.WaitGroup
 	var failures atomic.Int32
 	for range calls {
-		cart := make([]string, names)
-		for i := range cart {
-			cart[i] = newAttemptID()
+		fresh := make([]string, names)
+		for i := range fresh {
+			fresh[i] = newAttemptID()
 		}
 		running.Go(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if fencelock.WithLocks(ctx, l, cart, noWork) != nil {
+			if fencelock.WithLocks(ctx, l, fresh, noWork) != nil {
 				failures.Add(1)
 			}
 		})
