@@ -176,6 +176,20 @@ func TestBatchesThatHangGiveUpTheirRoom(t *testing.T) {
 	})
 }
 
+func TestABatchThatHasWaitedForRoomNeedsOnlyTheTimeForOneRequest(t *testing.T) {
+	withBatches(t, func(t *testing.T, s *server, l *Locker) {
+		const roundTrip = 20 * time.Millisecond
+		l.room.forBatchTry(1 + maxExtraNames) // stuck
+		s.on("try", func(context.Context, Request) error {
+			s.on("try", nil)
+			return travel(t.Context(), roundTrip)
+		})
+		require.NoError(t, sell(t, s, l, fencelock.Wait(batchStuckAfter+2*roundTrip)))
+		require.Equal(t, 1, s.count("prefix"))
+		require.Equal(t, roundTrip, l.latency, "no further name has gone alone")
+	})
+}
+
 func TestAReleaseDoesNotWaitBehindTries(t *testing.T) {
 	withBatches(t, func(t *testing.T, s *server, l *Locker) {
 		began := time.Now()
