@@ -56,7 +56,10 @@ func (d *driver) releaseShare(ctx context.Context, r lease.Request, mayHaveDupli
 	}
 	keys := []string{r.Key, d.ownKey(r.Key, stateKey), d.ownKey(r.Key, queueKey), d.ownKey(r.Key, sharesKey), d.cancelledKey(r)}
 	call := releaseShareScript.Call(keys, shareOf(r), strconv.FormatInt(remember, 10))
-	res := d.node.Run(ctx, call.AsCleanUp())
+	if mayHaveDuplicate {
+		call = call.AsCleanUp()
+	}
+	res := d.node.Run(ctx, call)
 	if words, err := res.Words(1); err == nil && words[0] == replyLast {
 		// The share is released, whatever has become of the lock since.
 		res = d.node.Run(ctx, releaseScript.Call(d.keys(r.Key), owner(r.Attempt, 0), d.retention))
