@@ -145,6 +145,7 @@ func newPostgres(program, dir string, prepare func(*account, string) error, sett
 		for _, setting := range slices.Concat([]string{
 			"listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=300",
 			"shared_buffers=32MB", "log_line_prefix=%m [%p] ",
+			"dynamic_shared_memory_type=mmap", // in the data directory; /dev/shm would outlast Kill
 		}, settings) {
 			args = append(args, "-c", setting)
 		}

@@ -154,6 +154,21 @@ func TestKilledPostgresKeepsWhatWasCommitted(t *testing.T) {
 	}
 }
 
+// A container has 64 MB there, which the servers of two test runs would fill.
+func TestKilledPostgresLeavesNothingInDevShm(t *testing.T) {
+	needsProc(t)
+	t.Parallel()
+	s := StartPostgres(t)
+	mapped := s.Strings(`SELECT (regexp_matches(pg_read_file('/proc/self/maps'), '/\S+', 'g'))[1]`)
+	require.NotEmpty(t, mapped)
+	s.Kill()
+	for _, path := range mapped {
+		if filepath.Dir(path) == "/dev/shm" {
+			require.NoFileExists(t, path)
+		}
+	}
+}
+
 func TestPostgresDiesWithItsTestProcess(t *testing.T) {
 	needsProc(t)
 	for _, how := range []string{"running", "paused"} {
