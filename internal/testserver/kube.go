@@ -54,7 +54,7 @@ func StartKube(tb testing.TB) *Kube {
 
 func kubeBinary(tb testing.TB) string {
 	tb.Helper()
-	return Binary(tb, "install kubernetes-server from conda-forge, and add it to PATH", "kube-apiserver")
+	return Binary(tb, "run scripts/conda kube-apiserver, and add .cache/bin to PATH", "kube-apiserver")
 }
 
 func startKube(path, dir, etcd string) (*Kube, error) {

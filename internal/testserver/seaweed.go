@@ -22,7 +22,7 @@ type SeaweedFS struct {
 // prefix of your own.
 func SharedSeaweedFS(tb testing.TB) *SeaweedFS {
 	tb.Helper()
-	path := Binary(tb, "install seaweedfs from conda-forge, and add it to PATH", "weed")
+	path := Binary(tb, "run scripts/conda weed, and add .cache/bin to PATH", "weed")
 	s := share(tb, func(dir string) (*SeaweedFS, error) { return startSeaweedFS(path, dir) })
 	return &SeaweedFS{s.lend(tb, "a proxy"), s.addr, s.master}
 }
@@ -49,6 +49,7 @@ func startSeaweedFS(path, dir string) (*SeaweedFS, error) {
 	}
 	// Without -ip it would listen on the machine's outer address.
 	args := []string{
+		"-logdir=" + dir,
 		"server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none",
 		"-s3", "-s3.port.iceberg=0", "-s3.config=s3.json", "-filer.localSocket=" + dir + "/f.sock", "-s3.localSocket=" + dir + "/s.sock",
 		"-master.volumeSizeLimitMB=64", "-volume.max=500", "-volume.preStopSeconds=0",
