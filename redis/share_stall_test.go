@@ -12,13 +12,14 @@ import (
 )
 
 // A share expires by itself, and each release that stays queued delays Close in an outage.
-func TestTheReleaseOfAShareLeavesOurQueueWithItsCaller(t *testing.T) {
+func TestAnUnsentReleaseOfAShareIsDroppedWhenItsCallerGivesUp(t *testing.T) {
 	t.Parallel()
 	d, s := startDriver(t)
 	r := attempt("1", true)
 	g := mustTry(t, d, r)
-	g.State = grantState{mayHaveDuplicate: false}
+	g.State = grantState{mayHaveDuplicate: false} // after a slow grant, the release must stay queued
 
+	// A client that has never had a reply counts as stalled at once, so our calls stay queued.
 	client := goredis.NewClient(&goredis.Options{Addr: s.Addr(), PoolSize: 1, ReadTimeout: time.Minute})
 	t.Cleanup(func() { _ = client.Close() })
 	l, err := New(client)
