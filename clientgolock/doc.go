@@ -40,5 +40,14 @@
 //
 // The elector's options Coordinated and, in newer versions of client-go, Recovery are not supported.
 //
+// # Designs that let two pods lead
+//
+// Do not replace this package with one of these designs:
+//
+//   - Calling mgr.Start inside Run of package elect. A standby pod then also fails its probes.
+//   - Starting the controllers from a Runnable that waits for the lock.
+//   - Wrapping a Locker in a plain resourcelock.Interface. After the lock is lost, the elector
+//     keeps leading until its RenewDeadline is over.
+//
 // [docs/kubernetes.md]: https://github.com/fencelock/fencelock/blob/main/docs/kubernetes.md
 package clientgolock

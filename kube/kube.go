@@ -13,11 +13,17 @@
 // new or restored cluster.
 //
 // To avoid the wait at the first use, create the Lease at least 5 s earlier from
-// manifests/lease.yaml. In kube-system, the built-in FlowSchemas give leader election a high
-// priority, but do not match our PATCH requests; manifests/flowschema.yaml does.
+// manifests/lease.yaml. You may apply that file again, but kubectl replace and helm upgrade --force
+// erase the lock under its holder. In kube-system, the built-in FlowSchemas give leader election a
+// high priority, but do not match our PATCH requests; manifests/flowschema.yaml does.
+//
+// You may delete a Lease while nobody holds it, with its resourceVersion as a precondition. kubectl
+// delete sends none, so it can hit a new holder. If a proxy in front of the API servers sets its
+// own Date header, pass the option [cas.LocalExpiry].
 //
 // Check adds the findings "rights", for each missing verb, and "expiry", for a Lease on which the
-// server does not note the time of the last write.
+// server does not note the time of the last write. It uses Leases of its own, so it fails if
+// resourceNames limits the Role to your Lease, and then prints the rule to add.
 //
 // A Lease is named cas.SafeName(prefix + name). With fencelock.Prefix("") and the name of an
 // existing Lease, the Locker competes with client-go's leaderelection, so a service can change over

@@ -17,8 +17,10 @@ var schema string
 
 const prefixKey option.Key = "mysql.TablePrefix"
 
-// TablePrefix sets the beginning of the names of the tables. The default is "fencelock_". It may contain a database, as in
-// "locks.fencelock_". Everything in this package that uses the tables accepts this option, and needs the same value.
+// TablePrefix sets the beginning of the names of the tables. The default is "fencelock_". It may
+// contain a database, as in "locks.fencelock_", and must do so if your code switches the database
+// with USE. Everything in this package that uses the tables accepts this option, and needs the same
+// value.
 func TablePrefix(p string) fencelock.Option {
 	p = strings.Clone(p)
 	return func(s *option.Set) { s.Put(prefixKey, p) }

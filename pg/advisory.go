@@ -17,15 +17,17 @@ import (
 // These are the only locks of this package that can be shared; see [fencelock.Shared]. With [fencelock.MinHold], this process
 // keeps the lock after its release: Close waits until the time is over, and the lock is free as soon as the process exits.
 //
-// The lock excludes a [TxLock] with the same prefix and name, and everybody who takes the advisory lock whose number is
-// the first eight bytes of the SHA-256 of prefix and name. If the pool connects through a pooler in transaction mode,
-// Acquire fails.
+// The lock excludes a [TxLock] with the same prefix and name, and everybody who takes the advisory
+// lock whose number is the first eight bytes of the SHA-256 of prefix and name.
 //
 // The locks belong to the whole database. Give users that must not block each other, such as
 // staging and production, different values of fencelock.Prefix.
 //
 // A proxy that closes idle connections can end a lock if its idle timeout is below a third of the
 // TTL. The TTL is the idle_session_timeout of the connection, so it can be at most 24 days.
+//
+// Behind a pooler in transaction mode, Acquire usually fails. Under load it may succeed, and the
+// lock then reports ErrLost. Check can miss a pooler that seldom switches sessions.
 //
 // A pooler in session mode must reset each session with DISCARD ALL (pool_discard yes in Odyssey).
 // Otherwise its next client inherits the lock of a dead holder, and the name stays taken.

@@ -18,8 +18,9 @@ import (
 // Fence protects data in this database during one transaction of yours. It implements fencelock.Fence. The tokens can
 // come from any backend.
 //
-// Admit locks the row of the fence until the transaction ends, so no later holder is admitted between this check and
-// your commit. Call it before you read what you will write. A rollback also undoes the admission.
+// Admit locks the row of the fence until the transaction ends, so no later holder is admitted
+// between this check and your commit. Call it before you read what you will write. A rollback also
+// undoes the admission. If you have several names, admit them in byte order.
 //
 // If the transaction of an earlier holder has locked the row, Admit waits for its end, but not longer than 10 seconds.
 // So that a process that hangs between Admit and COMMIT does not block all later holders, set

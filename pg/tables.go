@@ -16,9 +16,16 @@ import (
 // The PrepareConn hook must accept a ctx without a tenant, such as that of a renewal. The
 // connections of session locks run only AfterConnect, and not PrepareConn.
 //
-// Schemas do not separate session locks or [TxLock]: advisory locks belong to the whole database.
-// Use fencelock.Prefix to keep such users, for example staging and production, from blocking each
-// other.
+// Without Schema, fences, [WithTxLock] and TxLock use the search path of their transaction.
+//
+// Stop all processes before you create the tables in an earlier schema of the search_path.
+// Otherwise open connections can keep the old tables while new connections use the new ones, and a
+// fence can admit a stale token. A new tenant needs no stop if you create its tables before you
+// serve it.
+//
+// Schemas do not separate session locks, WithTxLock or [TxLock]: advisory locks belong to the whole
+// database. Use fencelock.Prefix to keep such users, for example tenants, or staging and
+// production, from blocking each other.
 func Schema(name string) fencelock.Option { return pgstore.Schema(name) }
 
 // TablePrefix begins the names of the tables; the default is "fencelock_". Like [Schema], it does

@@ -13,8 +13,8 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// Tokens is a fencelock.TokenSource, for example for redlock.Tokens. It uses the same counters as the locks of this
-// package. It is safe for concurrent use.
+// Tokens is a fencelock.TokenSource, for example for redlock.Tokens. It uses the same counters as
+// the locks of this package. It is safe for concurrent use, and works behind a pooler.
 type Tokens struct {
 	db     *database
 	prefix string

@@ -46,9 +46,10 @@ const (
 // # Tokens that are too old
 //
 // A token that is older than the age that you give to Prune can be refused although nobody has
-// taken over, so that error does not match [fencelock.ErrStale]. For the name of a leader, use a
-// second Fence without the option. Do the same for a name that you lock with [fencelock.Shared],
-// because a new reader can get the token of a much earlier reader.
+// taken over, so that error does not match [fencelock.ErrStale]. A retry with the same token fails
+// again. For the name of a leader, use a second Fence without the option. Do the same for a name
+// that you lock with [fencelock.Shared], because a new reader can get the token of a much earlier
+// reader. The two Fences can share a client and a prefix.
 //
 // A new token of any name under the prefix must be greater than every token that Prune has deleted.
 // Those of etcd and ZooKeeper do not follow the clock, so each such cluster needs a fence with its

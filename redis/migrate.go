@@ -32,6 +32,11 @@ type Migration struct {
 // It scans all keys of the server, or of each master of a cluster. It fails if it may have missed
 // some, because of a failover or because hash slots were moving.
 //
+// The account must be allowed to SCAN and to read the old keys. Old fences, such as
+// {n}:fencelock-fence:fencelock/ for the name n, stay until you delete them. In a cluster, if your
+// prefix has a hash tag, give that tag to all keys that your fences protect. Migrate reports the
+// fences that need it.
+//
 // [docs/upgrading.md]: https://github.com/fencelock/fencelock/blob/main/docs/upgrading.md
 func Migrate(ctx context.Context, client Client, opts ...fencelock.Option) (Migration, error) {
 	_, set, err := setUp("Migrate", option.ForNames, client, opts)

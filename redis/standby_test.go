@@ -10,7 +10,7 @@ import (
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-// docs/redis.md gives these figures.
+// The package comment gives these figures.
 func TestRequestsOfAStandby(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")

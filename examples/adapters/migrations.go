@@ -12,6 +12,11 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
+// migrateWithGoose lets one replica at a time run the migrations.
+//
+// If a migration is a dump of your schema, leave fencelock's tables out of it, and call fencelock's
+// Migrate before you take the lock. A dump that drops those tables deletes the lease under which it
+// runs, so two replicas can run the later migrations. The same holds for golang-migrate.
 func migrateWithGoose(ctx context.Context, locker fencelock.Locker, provider *goose.Provider) error {
 	return fencelock.WithLock(ctx, locker, "migrations", func(ctx context.Context, _ fencelock.Token) error {
 		_, err := provider.Up(ctx)

@@ -1,6 +1,10 @@
 // Package buckets locks any number of orders with a fixed number of names, so that the records of
 // locks and fences do not grow with the orders. See docs/fencing.md#a-fixed-number-of-names.
 //
+// Never delete a bucket's fence record yourself, because it protects all orders in that bucket.
+// Sharded data in Redis needs the name of its bucket as its hash tag. If that changes your keys,
+// move their data while all processes are stopped.
+//
 // Buckets have these costs:
 //
 //   - Jobs for unrelated orders wait for each other if the orders are in the same bucket.

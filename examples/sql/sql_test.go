@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,6 +82,18 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	require.NoError(t, pool.QueryRow(ctx, "SELECT pg_total_relation_size('fencelock_fences')").Scan(&size))
 	t.Logf("a fence takes %d bytes", size/fences)
 	require.InDelta(t, 330, size/fences, 60, "the size in docs/fencing.md")
+
+	names := make([]string, 2000)
+	for i := range names {
+		names[i] = fmt.Sprintf("orders/%08d", i)
+	}
+	for batch := range slices.Chunk(names, 50) {
+		require.NoError(t, pg.WithTxLocks(ctx, pool, batch, func(pgx.Tx) error { return nil }))
+	}
+	require.NoError(t, pool.QueryRow(ctx, `SELECT pg_total_relation_size('fencelock_locks') +
+		pg_total_relation_size('fencelock_rows')`).Scan(&size))
+	t.Logf("the lock rows of a name take %d bytes", size/len(names))
+	require.InDelta(t, 500, size/len(names), 100, "the size in docs/sql.md")
 }
 
 func TestALookUpThatReturnsNoRowsAsAnErrorAdmitsNothing(t *testing.T) {

@@ -40,7 +40,8 @@ func (e *Exam) Report(ctx context.Context, server string, spare bool) (checkup.R
 type verdict func(message, fix string) checkup.Answer
 
 // setConfig returns the advice to change a setting for good. We never advise CONFIG REWRITE: it
-// copies modules and included users into the file, and the server then does not start again.
+// copies modules and included users into the file, and the server then does not start again. The
+// official image of Redis 8 passes --loadmodule.
 func setConfig(setting string) string {
 	return "run `CONFIG SET " + setting + "` on the server and its replicas, and put `" + setting + "` into their start-up settings"
 }
