@@ -17,7 +17,8 @@ import (
 //
 // The pool is small and the server is far away, so that the pool is the limit, and not the
 // processor. The runs of the services therefore overlap, each with its own process, proxy and
-// names. They start one after the other, because all overloads at once would saturate two cores.
+// names. They start several seconds apart, because two overloads of PostgreSQL at once can saturate
+// two cores.
 const (
 	servicePool  = 4 // connections
 	serviceDelay = 40 * time.Millisecond
@@ -103,11 +104,11 @@ func (w workload) newRecoveryRow(s service, got served) recoveryRow {
 	}
 }
 
-// runningService is the worker of a service, and the proxy through which it reaches its server.
+// runningService is the worker of a service, and the proxies through which it reaches its servers.
 type runningService struct {
 	service
-	worker *process
-	proxy  *testserver.Proxy
+	worker  *process
+	proxies []*testserver.Proxy
 }
 
 // runRecovery runs the services that the flag -who chooses, once.
@@ -142,11 +143,17 @@ func (w workload) employServices(ctx context.Context, m *machine, who string) ([
 			fmt.Fprintf(os.Stderr, "%s: %s is left out: %v\n", w.name, s.who, target.missing)
 			continue
 		}
-		err := m.Try(func() { r.proxy = testserver.NewProxy(m, target.hosts[0]) })
+		var hosts []string
+		err := m.Try(func() {
+			for _, host := range target.hosts {
+				p := testserver.NewProxy(m, host)
+				r.proxies, hosts = append(r.proxies, p), append(hosts, p.Addr())
+			}
+		})
 		if err != nil {
 			return nil, err
 		}
-		target.hosts = []string{r.proxy.Addr()}
+		target.hosts = hosts
 		r.worker, err = employ(ctx, order{Who: s.who, Addrs: target.addrs(), Overload: w.overload})
 		if err != nil {
 			return nil, err
@@ -161,18 +168,26 @@ func (r runningService) run(ctx context.Context, o overload, pause time.Duration
 	if err := backoff.Sleep(ctx, pause); err != nil {
 		return served{}, err
 	}
-	r.proxy.Delay(testserver.ToClient, serviceDelay, 0)
+	r.eachProxy(func(p *testserver.Proxy) { p.Delay(testserver.ToClient, serviceDelay, 0) })
 	if err := r.worker.start(); err != nil {
 		return served{}, err
 	}
 	if o.Stall {
-		freeze := time.AfterFunc(seconds(o.Before), func() { r.proxy.Freeze(testserver.Both) })
+		freeze := time.AfterFunc(seconds(o.Before), func() {
+			r.eachProxy(func(p *testserver.Proxy) { p.Freeze(testserver.Both) })
+		})
 		defer freeze.Stop()
-		heal := time.AfterFunc(seconds(o.Before+o.During), r.proxy.Heal)
+		heal := time.AfterFunc(seconds(o.Before+o.During), func() { r.eachProxy((*testserver.Proxy).Heal) })
 		defer heal.Stop()
 	}
 	got, err := r.worker.result()
 	return got.Served, err
+}
+
+func (r runningService) eachProxy(f func(*testserver.Proxy)) {
+	for _, p := range r.proxies {
+		f(p)
+	}
 }
 
 // reportRecovery runs w and prints its rows.

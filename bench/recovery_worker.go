@@ -87,14 +87,13 @@ func offer(rates []int, job func(context.Context) error) (got served) {
 }
 
 // lead holds a lock until the run is over, and says what became of it. It is called a second before
-// the overload. The TTL then outlasts the stall, so the lock is lost only if its renewal still does
-// not get through afterwards.
+// the overload. The default TTL then outlasts the stall, so the lock is lost only if its renewal
+// still does not get through afterwards.
 func lead(l fencelock.Locker, over <-chan struct{}) string {
 	if l == nil {
 		return ""
 	}
-	lock, err := l.Acquire(context.Background(), rand.Text(),
-		fencelock.TTL(heldTTL), fencelock.Wait(jobDeadline))
+	lock, err := l.Acquire(context.Background(), rand.Text(), fencelock.Wait(jobDeadline))
 	if err != nil {
 		return "never"
 	}
