@@ -44,7 +44,7 @@
 //
 // Do not replace this package with one of these designs:
 //
-//   - Calling mgr.Start inside Run of package elect. A standby pod then also fails its probes.
+//   - Calling mgr.Start inside Run of package elect. This also makes a standby pod fail its probes.
 //   - Starting the controllers from a Runnable that waits for the lock.
 //   - Wrapping a Locker in a plain resourcelock.Interface. After the lock is lost, the elector
 //     keeps leading until its RenewDeadline is over.
