@@ -56,7 +56,7 @@ func (s *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error)
 	key := s.prefix + name
 	t, err := s.next(s, ctx, values{key: sqlkit.KeyOf(key), name: key, n: 1})
 	if err != nil {
-		return 0, fmt.Errorf("fencelock: next token of %q: %w", name, err)
+		return 0, fmt.Errorf("fencelock: next token of %q: %w", name, explainWait(err))
 	}
 	return t, nil
 }
