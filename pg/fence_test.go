@@ -77,6 +77,12 @@ func TestAdmitLastsUntilTheTransactionEnds(t *testing.T) {
 	}
 }
 
+func TestAdmitNamesAReadOnlyTransactionOnThePrimary(t *testing.T) {
+	t.Parallel()
+	tx := begin(t, connect(t, database(t).URL()), pgx.TxOptions{AccessMode: pgx.ReadOnly})
+	require.ErrorContains(t, newFence(t, tx).Admit(long(t), "n", 1), "do not make the transaction")
+}
+
 // A process that was stopped between Admit and COMMIT keeps the row of the fence locked.
 func TestAdmitDoesNotWaitForeverForAnotherTransaction(t *testing.T) {
 	t.Cleanup(pg.SetAdmitWait(300 * time.Millisecond))
@@ -87,6 +93,7 @@ func TestAdmitDoesNotWaitForeverForAnotherTransaction(t *testing.T) {
 	defer cancel()
 	err := newFence(t, begin(t, pool)).Admit(ctx, "n", 6)
 	require.ErrorContains(t, err, "idle_in_transaction_session_timeout")
+	require.ErrorContains(t, err, "IdleTimeout", "WithFence overrides that setting")
 	require.NotErrorIs(t, err, fencelock.ErrStale)
 	require.NoError(t, hangs.Rollback(long(t)))
 
