@@ -11,6 +11,10 @@ import (
 // count it. A few free connections are kept until the Locker is idle. Waiting processes get the lock in the order in
 // which they came.
 //
+// Nothing limits the number of these connections. A spike of calls for different names can use up
+// the server's max_connections, and then your own queries get no new connection either. So limit
+// the concurrent jobs of your service, or use [NewLease].
+//
 // A lock is lost when its connection ends. The holder is notified as soon as we notice that. If the server does not
 // hear from the client for the TTL, it ends the connection. So TTL is an option of New only. A failover ends all locks.
 //
