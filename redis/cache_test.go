@@ -121,7 +121,9 @@ func TestAHolderThatLostItsLockDoesNotReplaceTheCachedValue(t *testing.T) {
 	t.Parallel()
 	s, ctx := testserver.StartRedis(t), long(t)
 	client, ttl := dial(t, s.Addr()), fencelock.TTL(time.Hour)
-	l, successor, f := open(t, client, ttl), open(t, client, ttl), newFence(t, client)
+	// With a Holder, an early renewal could find the loss before the write reaches the fence.
+	l := open(t, client, ttl, fencelock.Holder(""))
+	successor, f := open(t, client, ttl), newFence(t, client)
 	value, err := cached(ctx, l, f, "billing", func(context.Context) (string, time.Time, error) {
 		s.Do("DEL", "fencelock/"+billingName)
 		_, failure := cached(ctx, successor, f, "billing", fetches("new", time.Hour))
