@@ -150,6 +150,35 @@ func TestAWaiterLearnsWhoTheNextHolderIs(t *testing.T) {
 	release(t, receive(t, last))
 }
 
+func TestAWaiterKeepsTheHolderIfALookTimesOut(t *testing.T) {
+	t.Parallel()
+	for place, waitersAhead := range map[string]int{"BehindTheHolder": 0, "BehindAWaiter": 1} {
+		t.Run(place, func(t *testing.T) {
+			t.Parallel()
+			z, name := testserver.SharedZooKeeper(t), testserver.Prefix(t)
+			c := client(t, z.Addr())
+			acquire(t, open(t, one(z), fencelock.Holder("first")), name)
+			for range waitersAhead {
+				wants(t, c, open(t, one(z)), name)
+			}
+			var dropReads atomic.Bool
+			l := open(t, one(z), fencelock.TTL(briefTTL), tap(func(op uint32) bool {
+				return op != opGetData || !dropReads.Load()
+			}))
+			ctx, giveUp := context.WithCancel(long(t))
+			defer giveUp()
+			err := zk.QueueReader(ctx, l, name, func(holder string) {
+				if dropReads.Load() {
+					require.Equal(t, "first", holder)
+					giveUp()
+				}
+				dropReads.Store(holder == "first")
+			})
+			require.ErrorIs(t, err, context.Canceled)
+		})
+	}
+}
+
 // Nobody needs the right to change the parent.
 func TestNoRightToChangeTheParent(t *testing.T) {
 	z := testserver.SharedZooKeeper(t)
