@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -247,10 +248,11 @@ func leastTurns(full float64) int { return 5 * int(full) }
 
 // vacuous says why a run shows nothing. full is the part of a full run that it was: a
 // short one may have had no luck.
-func (h *history) vacuous(full float64, kinds []evil) (ps []problem) {
+func (h *history) vacuous(full float64, kinds []evil) []problem {
+	var shortfalls []string
 	few := func(what string, n, least int) {
 		if n < least {
-			ps = append(ps, problem{"the run shows something", fmt.Sprintf("%d %s, want %d", n, what, least)})
+			shortfalls = append(shortfalls, fmt.Sprintf("%d %s, minimum %d", n, what, least))
 		}
 	}
 	few("grants", h.count(acquire, ok), int(1000*full)/(2-min(1, int(full))))
@@ -275,5 +277,11 @@ func (h *history) vacuous(full float64, kinds []evil) (ps []problem) {
 		}
 		few(e.kind, n, leastTurns(full))
 	}
-	return ps
+	if len(shortfalls) == 0 {
+		return nil
+	}
+	return []problem{{"the run is inconclusive", fmt.Sprintf(
+		"too little happened to test the locks (%s). This does not mean that data was lost. "+
+			"Run it again on an idle machine; if it is inconclusive there, too, report it as a bug",
+		strings.Join(shortfalls, "; "))}}
 }
