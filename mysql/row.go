@@ -64,7 +64,7 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 	}
 	c.mayWait = 0
 	if err != nil {
-		return explainReadTimeout(err, shortWait.String())
+		return explainWait(err)
 	}
 	return c.setLockWait(ctx, time.Second)
 }
