@@ -43,6 +43,7 @@ var (
 	hostSyntax   = regexp.MustCompile(`^(\[[^\[\]]+\]|[^\[\]:#\s]*)(:\d*)?$`)
 	secondScheme = regexp.MustCompile(`,\s*[a-zA-Z+]+://`)
 	pairSyntax   = regexp.MustCompile(`^[\w.-]+=`)
+	endComment   = regexp.MustCompile(`[ \t]#[^@]*$`) // before an @, it is a part of the password
 )
 
 // parse reads a URL. Its errors quote only the scheme, because the rest may contain a password.
@@ -57,6 +58,9 @@ func parse(text string) (address, error) {
 	case ok && schemeSyntax.MatchString(scheme):
 	case strings.TrimLeft(text, quotes) != text:
 		return address{}, errors.New("the URL of the servers begins with a quote that no shell has removed; write it without quotes")
+	case strings.HasPrefix(scheme, "jdbc:"):
+		return address{}, errors.New("the URL of the servers begins with jdbc:; remove that and the " +
+			"parameters of JDBC, as in mysql://USER:PASSWORD@HOST:PORT/DB")
 	case strings.Contains(text, "@tcp("):
 		return address{}, errDSN
 	default:
@@ -69,9 +73,18 @@ func parse(text string) (address, error) {
 		return address{}, err
 	}
 	if err := a.read(rest); err != nil {
-		return address{}, fmt.Errorf("the %s URL: %w", scheme, err)
+		return address{}, fmt.Errorf("the %s URL: %w", scheme, explainCRLF(explainComment(err, rest), rest))
 	}
 	return a, nil
+}
+
+// explainComment adds the likely cause to an error about a URL that ends with a comment.
+func explainComment(err error, text string) error {
+	if !endComment.MatchString(text) {
+		return err
+	}
+	return fmt.Errorf("%w; the text after the URL, from the # on, counts as a part of it, "+
+		"so put a comment on a line of its own", err)
 }
 
 // read reads what follows the "://". A password may contain / and ? as they are, unless the URL also

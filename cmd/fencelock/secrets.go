@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // Three rules keep passwords out of messages:
@@ -84,9 +85,10 @@ func mayHaveSecret(text string) bool {
 }
 
 // misplacedSecrets returns the arguments that look like a URL with a password. If one stands in the
-// wrong place, such as that of the program, an error would quote it.
+// wrong place, such as that of the program, an error would quote it. It adds secretsAfterCR.
 func misplacedSecrets(args []string) (all []string) {
 	for _, arg := range args {
+		all = append(all, secretsAfterCR(arg)...)
 		if strings.HasPrefix(arg, "-") {
 			_, arg, _ = strings.Cut(arg, "=")
 		}
@@ -95,4 +97,13 @@ func misplacedSecrets(args []string) (all []string) {
 		}
 	}
 	return all
+}
+
+// secretsAfterCR returns the laterLines of value, in the forms in which an error could quote them.
+func secretsAfterCR(value string) []string {
+	lines := strings.TrimRightFunc(laterLines.FindString(value), unicode.IsSpace)
+	if lines == "" {
+		return nil
+	}
+	return []string{lines, unquoted(lines)}
 }
