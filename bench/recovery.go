@@ -121,7 +121,7 @@ func (w workload) runRecovery(ctx context.Context, m *machine, who string) ([]re
 	}
 	rows := make([]recoveryRow, len(all))
 	err = inParallel(len(all), len(all), func(i int) error {
-		got, runErr := all[i].run(ctx, *w.overload, seconds(i*w.overload.Stagger))
+		got, runErr := all[i].run(ctx, *w.overload, w.overload.startOf(i, all))
 		if runErr != nil {
 			return fmt.Errorf("%s: %w", all[i].who, runErr)
 		}
@@ -129,6 +129,14 @@ func (w workload) runRecovery(ctx context.Context, m *machine, who string) ([]re
 		return nil
 	})
 	return rows, err
+}
+
+// startOf returns how long all[i] waits before it starts.
+func (o overload) startOf(i int, all []runningService) time.Duration {
+	if i > 0 && all[0].who == runsAlone {
+		return seconds(o.Before + o.During + o.After + (i-1)*o.Stagger)
+	}
+	return seconds(i * o.Stagger)
 }
 
 // employServices starts the workers, which end with ctx. Their proxies end with m.

@@ -42,10 +42,14 @@ type handler struct {
 
 type openHandler func(ctx context.Context, addrs []string) (handler, error)
 
+// runsAlone is the first service, and ends before the others start. Its overload opens hundreds of
+// connections at once, which can stop every process on two cores for a second.
+const runsAlone = "fencelock/pg.NewAdvisory"
+
 // services start in this order. It keeps those on PostgreSQL apart, whose overload costs the most
 // processor time: the server forks for each connection that a cancelled statement has closed.
 var services = []service{
-	{"fencelock/pg.NewAdvisory", "pg", 1, 3, servePGAdvisory},
+	{runsAlone, "pg", 1, 3, servePGAdvisory},
 	{"redislock", "redis", 1, 3, serveRedislock},
 	{"fencelock/redis", "redis", 1, 3, serveRedis},
 	{"cart-50: fencelock/pg.NewLease", "pg", 50, 4, servePG},
@@ -70,7 +74,6 @@ var services = []service{
 	{"fencelock/mongo", "mongo", 1, 3, serveMongo},
 	{"mongo lease by hand", "mongo", 1, 3, serveMongoLeases},
 	{"pg session advisory lock", "pg", 1, 3, serveSessionLock},
-	{"limited: fencelock/pg.NewAdvisory", "pg", 1, 3, limited(servePGAdvisory)},
 	{"tx: fencelock/pg.WithTxLock", "pg", 1, 3, serveWithTxLock},
 	{"tx: " + xactByHand, "pg", 1, 4, serveXactLock},
 }
