@@ -31,7 +31,10 @@ func (d *driver) close(ctx context.Context) error {
 	if err := d.endSessions(ctx, true); err != nil {
 		return err
 	}
-	if d.client.Ctx().Err() == nil { // each session has revoked its own lease
+	d.mu.Lock()
+	orphans := len(d.orphans)
+	d.mu.Unlock()
+	if orphans == 0 { // each session has revoked its own lease
 		return nil
 	}
 	return waitForRevoke(ctx, d.orphansDone)
