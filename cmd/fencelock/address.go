@@ -60,7 +60,7 @@ func parse(text string) (address, error) {
 		return address{}, errors.New("the URL of the servers begins with a quote that no shell has removed; write it without quotes")
 	case strings.HasPrefix(scheme, "jdbc:"):
 		return address{}, errors.New("the URL of the servers begins with jdbc:; remove that and the " +
-			"parameters of JDBC, as in mysql://USER:PASSWORD@HOST:PORT/DB")
+			"parameters of JDBC, and write SCHEME://USER:PASSWORD@HOST:PORT/DB")
 	case strings.Contains(text, "@tcp("):
 		return address{}, errDSN
 	default:
