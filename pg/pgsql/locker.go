@@ -83,6 +83,7 @@ func (l *Locker) TryAny(ctx context.Context, names ...string) (fencelock.Lock, e
 }
 
 // Status asks the server about the lock on name; see fencelock.Inspector.
+// If row-level security hides the rows of our tables from your role, a held lease appears free.
 func (l *Locker) Status(ctx context.Context, name string) (fencelock.Status, error) {
 	return l.engine.Status(ctx, name)
 }
