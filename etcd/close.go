@@ -44,8 +44,12 @@ func (d *driver) close(ctx context.Context) error {
 func waitForRevoke(ctx context.Context, done <-chan struct{}) error {
 	select {
 	case <-done:
-		return nil
 	case <-ctx.Done():
+	}
+	select {
+	case <-done: // even if ctx has ended, too
+		return nil
+	default:
 		return fmt.Errorf("etcd: the lease is still being revoked in the background: %w", ctx.Err())
 	}
 }
