@@ -51,6 +51,10 @@ func TestMain(m *testing.M) {
 		main()
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // under nohup, what is started here would ignore it
+
+	if signal.Ignored(syscall.SIGINT) { // likewise if a script starts the tests in the background
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
+	}
 	// The tests mostly wait, so more of them run at once than there are cores. -parallel overrides it.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
