@@ -2,7 +2,6 @@ package zk_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -101,21 +100,24 @@ func aReleaseWakesOneWaiter(t *testing.T, z *testserver.ZooKeeper) {
 
 // A wait that is given up leaves its watch; the next one uses it.
 func repeatedWaitsShareOneWatch(t *testing.T, z *testserver.ZooKeeper) {
-	lock := acquire(t, openPatient(t, z), "n")
-	l := openPatient(t, z)
+	lock := acquire(t, openPatient(t, z, noHeartbeats), "n")
+	l := openPatient(t, z, noHeartbeats)
 	watches := func() int { return metric(z, "zk_watch_count") }
 	_, err := l.TryAcquire(long(t), "n")
 	require.ErrorIs(t, err, fencelock.ErrHeld) // connected
+	// A waiter looks at the holder only after it has its watch, so that is when it gives up.
 	wait := func() (reads int) {
+		ctx, giveUp := context.WithCancel(long(t))
+		defer giveUp()
 		before := metric(z, "zk_cnt_readlatency")
-		_, err := l.Acquire(long(t), "n", fencelock.Wait(150*time.Millisecond))
-		if !errors.Is(err, fencelock.ErrHeld) { // the machine is too busy to know in time
-			require.ErrorIs(t, err, context.DeadlineExceeded)
-		}
-		return metric(z, "zk_cnt_readlatency") - before
+		require.ErrorIs(t, zk.QueueReader(ctx, l, "n", func(string) {
+			reads = metric(z, "zk_cnt_readlatency") - before
+			giveUp()
+		}), context.Canceled)
+		return reads
 	}
-	eventually(t, func() bool { wait(); return watches() > 0 }, "a wait has had the time to set its watch")
-	eventually(t, func() bool { return wait() == 2 }, "a wait that reads the queue and the holder, and does not set a watch")
+	require.Equal(t, 3, wait(), "the first wait reads the queue and the holder, and sets a watch")
+	require.Equal(t, 2, wait(), "the second wait sets no watch")
 	require.Equal(t, 1, watches())
 	release(t, lock)
 	eventually(t, func() bool { return watches() == 0 }, "none is left")
