@@ -13,9 +13,13 @@ import (
 )
 
 const (
-	startTime = 60 * time.Second // for a server to become ready on a busy machine
+	startTime = 60 * time.Second // for a running process to answer or to reach a state
 	logTail   = 8 << 10          // bytes of a log that are shown
 )
+
+// readyTime is how long a new process may take to become ready. kube-apiserver needs five seconds of
+// processor time to start, and beside the tests of other packages it takes minutes to get them.
+const readyTime = 5 * time.Minute
 
 // Command says how a process is started and when it is ready.
 type Command struct {
@@ -137,7 +141,7 @@ func (p *Process) awaitReady() error {
 	if p.command.Ready == nil {
 		return nil
 	}
-	pid, deadline := p.PID(), time.Now().Add(startTime)
+	pid, deadline := p.PID(), time.Now().Add(readyTime)
 	for {
 		err := p.command.Ready(pid)
 		if err == nil {
