@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -129,7 +130,12 @@ func open(tb testing.TB, nodes []redis.UniversalClient, opts ...fencelock.Option
 // residue lists what the nodes keep apart from token counters.
 func (e ensemble) residue() (left []string) {
 	for i, s := range e {
+		// With a request for each counter, a leftover lock could expire before we get to it.
+		counters := s.Do("SCAN", "0", "COUNT", "1000000", "TYPE", "hash").([]any)[1].([]any)
 		for _, key := range s.Do("KEYS", "*").([]any) {
+			if slices.Contains(counters, key) {
+				continue
+			}
 			if kind := s.Do("TYPE", key.(string)); kind != "hash" && kind != "none" {
 				left = append(left, fmt.Sprintf("node %d: %s %.80q", i, kind, key))
 			}
