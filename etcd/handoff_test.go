@@ -26,6 +26,7 @@ func TestAReleaseWakesOneWaiter(t *testing.T) {
 	e := testserver.StartEtcd(t)
 	c := client(t, e.Addr())
 	lock := acquire(t, openPatient(t, e, fencelock.TTL(time.Hour)), "n")
+	began := time.Now()
 	var all []<-chan testlock.Result
 	for range waiters {
 		all = append(all, wants(t, c, openPatient(t, e, fencelock.TTL(time.Hour)), "n"))
@@ -40,7 +41,9 @@ func TestAReleaseWakesOneWaiter(t *testing.T) {
 	events, sent := e.Metric("etcd_debugging_mvcc_events_total")-events, requests()-before
 	release(t, lock)
 	require.LessOrEqual(t, events, 2*waiters, "to the next one, and a few more on a busy machine")
-	require.LessOrEqual(t, sent, 2*waiters+waiters/5, "a release, and a look; some may look once more on a busy machine")
+	polls := waiters * int(time.Since(began)/(10*time.Second)) // each looks that often unprompted
+	require.LessOrEqual(t, sent-polls, 2*waiters+waiters/5,
+		"a release, and a look; some may look once more on a busy machine")
 	empty(t, c, "n")
 }
 

@@ -112,6 +112,7 @@ func TestWaitersReplaceAStaleStreamOnlyOnce(t *testing.T) {
 	for i := range waiters {
 		locks = append(locks, acquire(t, holder, fmt.Sprint(t.Name(), i)))
 	}
+	began := time.Now()
 	for i := range waiters {
 		got = append(got, wants(t, c, l, fmt.Sprint(t.Name(), i)))
 	}
@@ -120,5 +121,8 @@ func TestWaitersReplaceAStaleStreamOnlyOnce(t *testing.T) {
 		release(t, locks[i])
 		release(t, receive(t, got[i]))
 	}
-	require.Equal(t, 2, streams.count())
+	// A waiter also replaces a stream that is too slow, but gives it at least two seconds.
+	slow := int(time.Since(began) / (2 * time.Second))
+	require.GreaterOrEqual(t, streams.count(), 2)
+	require.LessOrEqual(t, streams.count(), 2+slow)
 }

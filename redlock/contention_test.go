@@ -48,7 +48,8 @@ func TestContendedLockWithASickNode(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			e := start(t, 3)
-			count := compete(t, e, 8)
+			const lockers = 8
+			count := compete(t, e, lockers)
 			await := func(locks int64) {
 				end := count.Load() + locks
 				require.Eventually(t, func() bool { return count.Load() >= end }, 6*generous, 10*time.Millisecond, "the lock changes hands")
@@ -56,13 +57,15 @@ func TestContendedLockWithASickNode(t *testing.T) {
 			await(20) // connections and scripts
 			defer disturb(e[2])()
 			await(50) // until the Lockers have noticed it
-			locks, calls := count.Load(), e[:2].scriptCalls()
+			began, locks, calls := time.Now(), count.Load(), e[:2].scriptCalls()
 			await(100)
-			perLock := float64(e[:2].scriptCalls()-calls) / 2 / float64(count.Load()-locks)
-			t.Logf("%.1f calls to each healthy node for each lock", perLock)
+			calls, locks = e[:2].scriptCalls()-calls, count.Load()-locks
+			perLock := float64(calls) / 2 / float64(locks)
+			polls := lockers * float64(time.Since(began)/shortestPoll) / float64(locks)
+			t.Logf("%.1f calls to each healthy node for each lock, up to %.1f polls", perLock, polls)
 			// A lock takes three: an attempt that is queued, one that is granted, and a release. Each
-			// split vote adds two.
-			require.Less(t, perLock, 5.0)
+			// split vote adds two. On a slow machine, the waiters also poll between their turns.
+			require.Less(t, perLock, 5+polls)
 		})
 	}
 }
