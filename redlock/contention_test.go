@@ -50,18 +50,25 @@ func TestContendedLockWithASickNode(t *testing.T) {
 			e := start(t, 3)
 			const lockers = 8
 			count := compete(t, e, lockers)
-			await := func(locks int64) {
-				end := count.Load() + locks
-				require.Eventually(t, func() bool { return count.Load() >= end }, 6*generous, 10*time.Millisecond, "the lock changes hands")
+			// await returns the mean time of a PING meanwhile, which shows how slow the machine is.
+			await := func(locks int64) (roundTrip time.Duration) {
+				end, pings := count.Load()+locks, 0
+				var total time.Duration
+				require.Eventually(t, func() bool {
+					sent := time.Now()
+					_, err := e[pings%2].Try("PING")
+					total, pings = total+time.Since(sent), pings+1
+					return err == nil && count.Load() >= end
+				}, 6*generous, 10*time.Millisecond, "the lock changes hands")
+				return total / time.Duration(pings)
 			}
 			await(20) // connections and scripts
 			defer disturb(e[2])()
 			await(50) // until the Lockers have noticed it
-			began, locks, calls := time.Now(), count.Load(), e[:2].scriptCalls()
-			await(100)
-			calls, locks = e[:2].scriptCalls()-calls, count.Load()-locks
-			perLock := float64(calls) / 2 / float64(locks)
-			polls := lockers * float64(time.Since(began)/shortestPoll) / float64(locks)
+			locks, calls := count.Load(), e[:2].scriptCalls()
+			handOver := 2 * await(100) // a release and an attempt
+			perLock := float64(e[:2].scriptCalls()-calls) / 2 / float64(count.Load()-locks)
+			polls := lockers * float64(handOver) / float64(shortestPoll)
 			t.Logf("%.1f calls to each healthy node for each lock, up to %.1f polls", perLock, polls)
 			// A lock takes three: an attempt that is queued, one that is granted, and a release. Each
 			// split vote adds two. On a slow machine, the waiters also poll between their turns.
