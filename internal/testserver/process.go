@@ -17,8 +17,8 @@ const (
 	logTail   = 8 << 10          // bytes of a log that are shown
 )
 
-// readyTime is how long a new process may take to become ready. kube-apiserver needs five seconds of
-// processor time to start, and beside the tests of other packages it takes minutes to get them.
+// readyTime is how long a new process may take to become ready. kube-apiserver needs five seconds
+// of processor time to start, and beside the tests of other packages it takes minutes to get them.
 const readyTime = 5 * time.Minute
 
 // Command says how a process is started and when it is ready.
