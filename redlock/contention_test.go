@@ -50,7 +50,8 @@ func TestContendedLockWithASickNode(t *testing.T) {
 			e := start(t, 3)
 			const lockers = 8
 			count := compete(t, e, lockers)
-			// await returns the mean time of a PING meanwhile, which shows how slow the machine is.
+			// await waits for that many locks. It returns how slow the machine was meanwhile, as the
+			// mean time to connect and PING.
 			await := func(locks int64) (roundTrip time.Duration) {
 				end, pings := count.Load()+locks, 0
 				var total time.Duration
@@ -66,7 +67,8 @@ func TestContendedLockWithASickNode(t *testing.T) {
 			defer disturb(e[2])()
 			await(50) // until the Lockers have noticed it
 			locks, calls := count.Load(), e[:2].scriptCalls()
-			handOver := 2 * await(100) // a release and an attempt
+			roundTrip := await(100)
+			handOver := 2 * roundTrip // a release and an attempt
 			perLock := float64(e[:2].scriptCalls()-calls) / 2 / float64(count.Load()-locks)
 			polls := lockers * float64(handOver) / float64(shortestPoll)
 			t.Logf("%.1f calls to each healthy node for each lock, up to %.1f polls", perLock, polls)
