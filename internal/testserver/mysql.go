@@ -20,7 +20,8 @@ const MySQLEnv = "FENCELOCK_TEST_MYSQL_DSN"
 // MySQLProgramEnv is the environment variable with the path of the mariadbd or mysqld that the tests are to start.
 const MySQLProgramEnv = "FENCELOCK_TEST_MYSQLD"
 
-const mysqlAdvice = "install mariadb-server, or set " + MySQLProgramEnv + " to the path of a mysqld"
+const mysqlAdvice = "install mariadb-server, which replaces an installed MySQL, or set " +
+	MySQLProgramEnv + " to the path of a mysqld"
 
 // MySQL is a MariaDB or MySQL server and one of its databases. A dedicated server (StartMySQL) may be paused, killed and
 // restarted.
