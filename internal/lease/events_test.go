@@ -111,3 +111,15 @@ func TestAnEventSaysWhetherTheCallerHasGivenUp(t *testing.T) {
 		require.Equal(t, []bool{true, false, false}, abandoned)
 	}, fencelock.Observe(func(_ context.Context, e fencelock.Event) { abandoned = append(abandoned, e.Abandoned) }))
 }
+
+// The driver is no Keeper, so the engine goes on renewing the lease after the release. An observer
+// would take such a renewal for a lock that is still held.
+func TestALockThatMinHoldKeepsHasNoFurtherEvents(t *testing.T) {
+	var kinds []fencelock.EventKind
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		free(t, acquire(t, l, "a", fencelock.MinHold(3*ttl)))
+		require.NoError(t, l.Close(t.Context()))
+		require.Positive(t, s.count("renew"))
+		require.Equal(t, []fencelock.EventKind{fencelock.EventAcquire, fencelock.EventRelease}, kinds)
+	}, fencelock.Observe(func(_ context.Context, e fencelock.Event) { kinds = append(kinds, e.Kind) }))
+}
