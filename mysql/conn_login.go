@@ -22,7 +22,6 @@ func (d *sessions) connect(ctx context.Context) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer c.limit.loginEnded(c)
 	c.inUse <- struct{}{} // until it is ready
 	defer func() { <-c.inUse }()
 	if c.keepInherited(ctx) {
@@ -100,7 +99,7 @@ func (c *conn) prepare(ctx context.Context) error {
 		// Not READ COMMITTED, because then no statement can write if the server has binlog_format=STATEMENT.
 		"SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
 	} {
-		if _, err := exec(ctx, c.db, set); err != nil {
+		if _, err = exec(ctx, c.db, set); err != nil {
 			return err
 		}
 	}
@@ -141,7 +140,7 @@ func showVariables(ctx context.Context, q querier, names ...string) (map[string]
 	if err != nil {
 		return nil, failure(ctx, err)
 	}
-	defer rows.Close()
+	defer func() { _ = rows.Close() }()
 	variables := make(map[string]string)
 	for rows.Next() {
 		var name, value string
