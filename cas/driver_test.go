@@ -187,6 +187,45 @@ func TestReleaseReportsLossAfterOthersHaveComeAndGone(t *testing.T) {
 	}
 }
 
+func TestReleaseReportsLossWithoutASuccessor(t *testing.T) {
+	withKnownName(t, func(t *testing.T, s *server, _ *client, l *cas.Locker) {
+		lock := testlock.Acquire(t, l, name, fencelock.Passes(0))
+		require.NoError(t, open(t, s).Break(t.Context(), name, lock.Token()))
+		require.ErrorIs(t, lock.Release(t.Context()), fencelock.ErrLost, "Break of a single token")
+
+		lock = testlock.Acquire(t, l, name)
+		s.delete(name)
+		require.ErrorIs(t, lock.Release(t.Context()), fencelock.ErrLost, "deletion")
+	})
+}
+
+func TestRenewalThatAReleaseOvertakesDoesNotShortenMinHold(t *testing.T) {
+	withKnownName(t, func(t *testing.T, s *server, c *client, l *cas.Locker) {
+		lock := testlock.Acquire(t, l, name, fencelock.MinHold(time.Hour))
+		renewing := make(chan struct{})
+		c.nextPut(func(_ context.Context, send put) (string, error) {
+			close(renewing)
+			time.Sleep(time.Second)
+			return send()
+		})
+		<-renewing
+		testlock.Release(t, lock)
+		time.Sleep(2 * ttl)
+		requireHeld(t, open(t, s))
+	})
+}
+
+func TestRepeatedRenewalDoesNotProlongTheNextHolder(t *testing.T) {
+	withKnownName(t, func(t *testing.T, s *server, c *client, l *cas.Locker) {
+		lock := testlock.Acquire(t, l, name)
+		c.nextPut(failWith(errBroken))
+		require.NoError(t, open(t, s).Break(t.Context(), name, lock.Token()))
+		crash(t, s)
+		time.Sleep(ttl + 3*time.Second) // includes the margin for the store's clock
+		testlock.Try(t, open(t, s), name)
+	})
+}
+
 func TestLostRenewalReplyOnSlowStoreKeepsTheLock(t *testing.T) {
 	withKnownName(t, func(t *testing.T, s *server, _ *client, _ *cas.Locker) {
 		slow := &link{Store: s}
