@@ -124,6 +124,8 @@ func TestMinTokenFarAheadIsRefused(t *testing.T) {
 	for _, min := range []fencelock.Token{year, math.MaxInt64 - 1, math.MaxInt64} {
 		refused(min)
 	}
+	_, refusal := l.TryAcquire(long(t), "n", fencelock.MinToken(year), fencelock.Shared())
+	require.ErrorContains(t, refusal, "a day ahead", "a reader")
 	next := cycle(t, l, "n")
 	require.Greater(t, next, first)
 	require.Less(t, next, year, "the name is not spoiled")
