@@ -104,7 +104,8 @@ func TestAnUnconfirmedNodeIsRemovedAlthoughTheServerIsBehind(t *testing.T) {
 	z, name := testserver.SharedZooKeeper(t), testargs.Name()
 	p, c := testserver.NewProxy(t, z.Addr()), client(t, z.Addr())
 	l, meanwhile := openSlow(t, p.Addr())
-	testlock.Cycle(t, l, name) // connects, and creates the container
+	testlock.Cycle(t, l, testargs.Name()) // connects, and creates the folder
+	newNode(t, c, parent(name))           // the server could remove an empty container
 	p.Freeze(testserver.ToClient)
 	undone := make(chan error, 1) // Acquire would write again before it has undone the attempt
 	go func() { undone <- zk.QueueReader(long(t), l, name, func(string) {}) }()
