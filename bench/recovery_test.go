@@ -56,7 +56,13 @@ func TestARecoveryHasARowForEachChosenService(t *testing.T) {
 	t.Cleanup(func() { _ = m.Stop() })
 	w := recoveries("short", "calm", overload{Before: 2, After: 1})
 	rows, err := w.runRecovery(t.Context(), m, "fencelock/redis,redislock")
-	if err != nil || len(rows) != 2 || rows[0].Leader == "" || len(rows[1].Succeeded) != 3 {
-		t.Errorf("got %+v and %v", rows, err)
+	if err != nil || len(rows) != 2 {
+		t.Fatalf("got %+v and %v", rows, err)
+	}
+	for who, hasLeader := range map[string]bool{"fencelock/redis": true, "redislock": false} {
+		i := slices.IndexFunc(rows, func(r recoveryRow) bool { return r.Who == who })
+		if i < 0 || (rows[i].Leader != "") != hasLeader || len(rows[i].Succeeded) != 3 {
+			t.Errorf("the row of %s is missing or wrong: %+v", who, rows)
+		}
 	}
 }
