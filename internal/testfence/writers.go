@@ -2,6 +2,7 @@
 package testfence
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -93,6 +94,9 @@ func appendToken(ctx context.Context, data Data, t fencelock.Token) error {
 	return data.Write(ctx, t, text+t.String()+"\n")
 }
 
+// goal counts the updates and the kills that Run waits for.
+type goal struct{ confirmed, refused, killed int }
+
 // Run lets eight processes read, change and write the data at address, and stops and kills them at
 // random. It goes on until n updates were confirmed, n/10 were refused and n/10 processes were
 // killed. Then every confirmed update must be in the data, in the order of the tokens.
@@ -121,9 +125,23 @@ func Run(t *testing.T, data Data, address string, n int) {
 		crew[i] = start()
 	}
 
-	deadline := time.Now().Add(2 * time.Minute)
-	for len(logged("confirmed")) < n || len(logged("refused")) < n/10 || started < writers+n/10 {
-		require.True(t, time.Now().Before(deadline), "the writers make no progress")
+	// Only what is still missing counts as progress, or a fence that refuses nothing would keep the
+	// run going forever.
+	missing := func() goal {
+		log, err := os.ReadFile(logPath)
+		require.NoError(t, err)
+		return goal{
+			confirmed: max(0, n-bytes.Count(log, []byte("confirmed"))),
+			refused:   max(0, n/10-bytes.Count(log, []byte("refused"))),
+			killed:    max(0, n/10-(started-writers)),
+		}
+	}
+	last, lastProgress := missing(), time.Now()
+	for left := last; left != (goal{}); left = missing() {
+		if left != last {
+			last, lastProgress = left, time.Now()
+		}
+		require.Less(t, time.Since(lastProgress), 2*time.Minute, "the writers make no progress; missing: %+v", left)
 		time.Sleep(rand.N(20 * time.Millisecond))
 		i := rand.N(writers)
 		require.True(t, crew[i].Alive(), "a writer has failed:\n%s", crew[i].Log())
