@@ -16,6 +16,10 @@ const (
 	// too short.
 	redisDialTimeout = 5 * time.Second
 
+	// primarySearchTimeout is the client's DialTimeout. Newer versions of go-redis apply it to the
+	// whole search for the primary, and stay with a dead sentinel if that has used it up.
+	primarySearchTimeout = 30 * time.Second
+
 	slowDial     = time.Second      // a dial that takes so long to fail is not worth repeating
 	sentinelSkip = 10 * time.Second // enough for go-redis to move on to the next sentinel
 )

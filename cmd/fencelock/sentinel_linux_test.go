@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -61,7 +62,11 @@ func TestAJobOutlivesTheHostOfItsPrimaryAndSentinel(t *testing.T) {
 	testlock.Eventually(t, func() bool {
 		return strings.Contains(fmt.Sprint(pair.Replica.Do("GET", "fencelock/n")), fmt.Sprintf("[%d]", job.cmd.Process.Pid))
 	}, "the replica has the early renewal that stores the holder")
-	require.Contains(t, redisClient(t, sentinels[0]).ClientList(ctx).Val(), "cmd=subscribe", "the job uses the first sentinel")
+	used := slices.IndexFunc(sentinels, func(addr string) bool {
+		return strings.Contains(redisClient(t, addr).ClientList(ctx).Val(), "cmd=subscribe")
+	})
+	require.NotEqual(t, -1, used, "the job uses a sentinel")
+	sentinels[0], sentinels[used] = sentinels[used], sentinels[0] // newer clients take the fastest
 
 	silence(t, sentinels[0])
 	silence(t, pair.Primary.Addr())
