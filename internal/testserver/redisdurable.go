@@ -10,6 +10,12 @@ import (
 // So a test that kills the server shows that the documented settings are enough.
 func StartDurableRedis(tb testing.TB, args ...string) *Redis {
 	tb.Helper()
+	return StartRedis(tb, append(DurableRedisSettings(tb), args...)...)
+}
+
+// DurableRedisSettings returns the arguments that StartDurableRedis gives to the server.
+func DurableRedisSettings(tb testing.TB) []string {
+	tb.Helper()
 	block := regexp.MustCompile("(?s)```conf\n(.*?)```").FindStringSubmatch(readPage(tb, "docs/redis.md"))
 	if block == nil {
 		tb.Fatalf("testserver: docs/redis.md has no block of configuration")
@@ -18,5 +24,5 @@ func StartDurableRedis(tb testing.TB, args ...string) *Redis {
 	for line := range strings.Lines(block[1]) {
 		settings = append(settings, strings.Fields("--"+line)...)
 	}
-	return StartRedis(tb, append(settings, args...)...)
+	return settings
 }

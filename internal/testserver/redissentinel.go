@@ -11,9 +11,19 @@ import (
 // RedisSentinel starts a sentinel that watches a primary as "main", and returns the address of the sentinel.
 func RedisSentinel(tb testing.TB, primary *Redis) (addr string) {
 	tb.Helper()
+	host, port := hostPort(primary.Addr())
+	sentinel := startSentinel(tb, fmt.Sprintf("sentinel monitor main %s %s 1\n", host, port))
+	if !poll(startTime, func() bool { return primary.Do("PUBSUB", "NUMSUB", "__sentinel__:hello").([]any)[1] != int64(0) }) {
+		tb.Fatalf("testserver: the sentinel does not connect to %s", primary.Addr())
+	}
+	return sentinel.addr
+}
+
+func startSentinel(tb testing.TB, settings string, args ...string) *Redis {
+	tb.Helper()
 	path, dir := Binary(tb, redisAdvice, "redis-server"), tempDir(tb)
 	config := filepath.Join(dir, "sentinel.conf")
-	host, port := hostPort(primary.Addr())
+	args = append([]string{config, "--sentinel"}, args...)
 	sentinel := &Redis{}
 	ready := func(pid int) error {
 		info, err := sentinel.Try("INFO", "server")
@@ -24,15 +34,13 @@ func RedisSentinel(tb testing.TB, primary *Redis) (addr string) {
 	}
 	process, err := startOnPort(func(own int) (Command, error) {
 		sentinel.addr = loopback(own)
-		text := fmt.Sprintf("bind 127.0.0.1\nport %d\nsentinel monitor main %s %s 1\n", own, host, port)
-		return Command{Path: path, Args: []string{config, "--sentinel"}, Dir: dir, Ready: ready}, os.WriteFile(config, []byte(text), 0o600)
+		text := fmt.Sprintf("bind 127.0.0.1\nport %d\n%s", own, settings)
+		return Command{Path: path, Args: args, Dir: dir, Ready: ready}, os.WriteFile(config, []byte(text), 0o600)
 	})
 	if err != nil {
 		tb.Fatalf("testserver: %v", err)
 	}
 	process.endWith(tb)
-	if !poll(startTime, func() bool { return primary.Do("PUBSUB", "NUMSUB", "__sentinel__:hello").([]any)[1] != int64(0) }) {
-		tb.Fatalf("testserver: the sentinel does not connect to %s", primary.Addr())
-	}
-	return sentinel.addr
+	sentinel.Process = process
+	return sentinel
 }
