@@ -373,3 +373,14 @@ func TestASemaphoreWithSeveralSlotsIsRefused(t *testing.T) {
 	}
 	require.NoError(t, New(semaphore.New(locker, 1), "a").Run(t.Context(), ignore))
 }
+
+func TestRunReturnsTheErrorOfAContextThatEndsItsFirstAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		server.Pause()
+		defer server.Resume()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.Equal(t, context.DeadlineExceeded, New(open(t, server), "a").Run(ctx, ignore))
+	})
+}

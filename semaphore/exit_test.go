@@ -68,3 +68,26 @@ func TestAcquireReturnsInTimeIfTheCleanUpHangs(t *testing.T) {
 		require.LessOrEqual(t, time.Since(start), 100*time.Millisecond)
 	})
 }
+
+// lingering is a wrapper that adds MinHold to each lock, and whose releases take a moment.
+type lingering struct{ fencelock.Locker }
+
+func (l lingering) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	lock, err := l.Locker.Acquire(ctx, name, append([]fencelock.Option{fencelock.MinHold(time.Hour)}, opts...)...)
+	if err != nil {
+		return nil, err
+	}
+	return hookedLock{lock, func() { time.Sleep(10 * time.Millisecond) }}, nil
+}
+
+func TestTheSearchLockIsFreeWhenACancelledAcquireReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		takeAll(t, New(open(t, server), 1))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := New(lingering{open(t, server)}, 1).Acquire(ctx, "a")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, []string{slot("a", 0)}, server.Held())
+	})
+}

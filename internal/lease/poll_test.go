@@ -121,3 +121,29 @@ func TestTheMinimumRisesSlowly(t *testing.T) {
 	}
 	require.InDelta(t, time.Millisecond, m.value, float64(50*time.Microsecond))
 }
+
+func TestALongPauseEndsWhenADeadHoldersLeaseExpires(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		start := time.Now()
+		s.held["a"] = record{attempt: "dead", until: start.Add(ttl)}
+		acquire(t, l, "a")
+		require.LessOrEqual(t, time.Since(start), ttl+time.Millisecond)
+	}, fencelock.Backoff(time.Hour, time.Hour))
+}
+
+func TestWaitersDoNotPollWhileTheirProcessHasTheLock(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.held["a"] = record{attempt: "dead", until: time.Now().Add(ttl)}
+		first := acquireAsync(t.Context(), l, "a")
+		synctest.Wait()
+		second := acquireAsync(t.Context(), l, "a")
+		holder := <-first
+		require.NoError(t, holder.err)
+
+		tries := s.count("try")
+		time.Sleep(ttl)
+		require.Equal(t, tries, s.count("try"))
+		free(t, holder.k)
+		require.NoError(t, (<-second).err)
+	})
+}

@@ -268,3 +268,18 @@ func TestARequestIsNotRepeatedAfterAFinalError(t *testing.T) {
 		require.Equal(t, 1, s.count("undo"))
 	})
 }
+
+func TestASecondReleaseObeysItsContext(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		k := acquire(t, l, "a")
+		s.on("release", takes(ttl/4))
+		first := make(chan error, 1)
+		go func() { first <- k.Release(t.Context()) }()
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		require.ErrorIs(t, k.Release(ctx), context.DeadlineExceeded)
+		require.NoError(t, <-first)
+	})
+}
