@@ -247,3 +247,28 @@ func TestNamesInTime(t *testing.T) {
 		assert.Equal(t, c.want, namesInTime(c.left, c.latency, c.roundTrip), name)
 	}
 }
+
+func TestABatchThatGivesUpTakesNoRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r room
+		done := r.forBatchTry(1 + batchTryLimit)
+		require.Nil(t, r.forBatchTry(2))
+		done()
+		require.Zero(t, r.extraNames)
+	})
+}
+
+func TestABatchThatIsDroppedAfterItsWaitFreesItsRoom(t *testing.T) {
+	withBatches(t, func(t *testing.T, s *server, l *Locker) {
+		done := l.room.forBatchTry(1 + batchTryLimit)
+		sold := make(chan error, 1)
+		go func() { sold <- sell(t, s, l) }()
+		synctest.Wait()
+		rival := acquire(t, l, "b")
+		done()
+		synctest.Wait()
+		free(t, rival)
+		require.NoError(t, <-sold)
+		require.Zero(t, l.room.extraNames)
+	})
+}

@@ -283,3 +283,27 @@ func TestASecondReleaseObeysItsContext(t *testing.T) {
 		require.NoError(t, <-first)
 	})
 }
+
+// A session that lives long would otherwise keep every lease in memory.
+func TestAReleasedLeaseStopsWatchingItsSession(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.life = t.Context()
+		k := acquire(t, l, "a").(*lock)
+		free(t, k)
+		require.False(t, k.lease.unwatch(), "the callback was still registered")
+	})
+}
+
+func TestARepeatedReleaseReportsALoss(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		k := acquire(t, l, "a")
+		s.on("release", func(context.Context, Request) error {
+			if s.count("release") == 1 {
+				return errBroken
+			}
+			return &fencelock.LostError{Reason: fencelock.Taken}
+		})
+		require.ErrorIs(t, k.Release(t.Context()), errBroken)
+		require.ErrorIs(t, k.Release(t.Context()), fencelock.ErrLost)
+	})
+}

@@ -6,8 +6,8 @@ import "fmt"
 func checkRules(l *Locker) {
 	broken := func(rule int, detail string) {
 		l.mu.beforeUnlock = nil
-		l.mu.Unlock() // or the test's Close would hang, and hide the panic
-		panic(fmt.Sprintf("rule %d of the package comment is broken: %s", rule, detail))
+		// In the test's goroutine, a panic would first run Close, which can hang and hide it.
+		go panic(fmt.Sprintf("rule %d of the package comment is broken: %s", rule, detail))
 	}
 	leases := 0
 	for id, e := range l.entries {

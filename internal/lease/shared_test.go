@@ -81,3 +81,12 @@ func TestSharedIsRefusedBeforeAnythingIsSent(t *testing.T) {
 		require.Zero(t, s.count("try"))
 	})
 }
+
+func TestASharedLockAsksForOneToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, tokens := newServer(), 0
+		s.on("try", func(_ context.Context, r Request) error { tokens = r.Tokens; return nil })
+		acquire(t, newLocker(t, sharing{s}), "a", fencelock.Shared())
+		require.Equal(t, 1, tokens)
+	})
+}
