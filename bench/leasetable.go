@@ -4,12 +4,8 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"time"
 
-	driver "github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 const (
@@ -23,16 +19,11 @@ const (
 
 // leaseTable is the least that a lease in a table costs: one durable statement to acquire, and one
 // to release. It has no token, no renewal and no queue, and its waiters poll every millisecond.
-// On PostgreSQL it always uses pgx, also as the peer of pgsql.
+// It is the peer in cart, which has no safe lease.
 type leaseTable struct {
 	acquire, release string // their parameters are the name and the owner
 	exec             func(ctx context.Context, statement, name, owner string) (rows int64, err error)
 	close            func() error
-}
-
-func openPGTable(addrs []string) (locker, error) {
-	p, err := pool(addrs)
-	return pgLeaseTable(p), err
 }
 
 func pgLeaseTable(p *pgxpool.Pool) leaseTable {
@@ -49,47 +40,13 @@ func pgLeaseTable(p *pgxpool.Pool) leaseTable {
 	}
 }
 
-func openMySQLTable(addrs []string) (locker, error) {
-	db, err := openMySQL(addrs)
-	if err != nil {
-		return nil, err
-	}
-	return leaseTable{
-		// The assignments run from left to right, so both see the old expiry.
-		acquire: `INSERT INTO leases VALUES (?, ?, UTC_TIMESTAMP(3) + INTERVAL 30 SECOND)
-			ON DUPLICATE KEY UPDATE
-				owner = IF(expires < UTC_TIMESTAMP(3), VALUES(owner), owner),
-				expires = IF(expires < UTC_TIMESTAMP(3), VALUES(expires), expires)`,
-		release: `DELETE FROM leases WHERE name = ? AND owner = ?`,
-		exec: func(ctx context.Context, statement, name, owner string) (rows int64, err error) {
-			for range 100 { // inserts that meet a deleted row can deadlock in InnoDB
-				if rows, err = rowsAffected(db.ExecContext(ctx, statement, name, owner)); !isDeadlock(err) {
-					break
-				}
-				time.Sleep(time.Millisecond)
-			}
-			return rows, err
-		},
-		close: db.Close,
-	}, nil
-}
-
-func isDeadlock(err error) bool { return errors.Is(err, &driver.MySQLError{Number: 1213}) }
-
 func (t leaseTable) Lock(ctx context.Context, name string) (func(context.Context) error, error) {
 	owner := rand.Text()
-	for {
-		// A statement that is cancelled may still take the lease, and nothing here would undo that.
-		rows, err := t.exec(context.WithoutCancel(ctx), t.acquire, name, owner)
-		if err != nil {
-			return nil, err
-		}
-		if rows > 0 { // MySQL counts an updated row twice
-			break
-		}
-		if err = backoff.Sleep(ctx, time.Millisecond); err != nil {
-			return nil, err
-		}
+	if err := poll(ctx, func(ctx context.Context) (bool, error) {
+		rows, err := t.exec(ctx, t.acquire, name, owner)
+		return rows > 0, err
+	}); err != nil {
+		return nil, err
 	}
 	return func(ctx context.Context) error {
 		rows, err := t.exec(ctx, t.release, name, owner)

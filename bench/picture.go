@@ -61,35 +61,40 @@ func cartDots(articles int, ours, against string) [2]goal {
 const (
 	advisoryLabel = "bare advisory lock"
 	tableLabel    = "lease table"
+	rowLabel      = "row lock"
+
+	// unfenced ends the label of a peer whose paused holder can write late.
+	unfenced = " §"
 )
 
 var charts = []chart{{
 	[2]panel{{"service: 16 goroutines", ourRate}, {"pods: one busy name", longestWaits}},
 	[]line{
-		{"redis", "redislock *", [2]goal{rate("service", "redis", "redislock"), rate("pods", "redis", bestPeer)}},
-		oneName("redlock, 3 nodes", "redsync", "redlock-3", bestPeer),
+		{"redis", "redislock *", [2]goal{rate("service", "redis", safeRedislock), rate("pods", "redis", bestPeer)}},
+		oneName("redis", "two scripts", "redis", safeRedisLua),
+		oneName("redlock, 3 nodes", "redsync"+unfenced, "redlock-3", bestPeer),
 		oneName("pg.WithTxLock", advisoryLabel, "pg.WithTxLock", xactByHand),
-		oneName("pg.WithTxLock", tableLabel, "pg.WithTxLock", pgTableName),
-		oneName("pgsql.WithTxLock", tableLabel, "pgsql.WithTxLock", pgTableName),
-		oneName("mysql.WithTxLock", tableLabel, "mysql.WithTxLock", mysqlTableName),
-		oneName("pg.NewLease", tableLabel, "pg.NewLease", pgTableName),
-		oneName("pgsql.NewLease", tableLabel, "pgsql.NewLease"+withSchema, pgTableName),
-		oneName("mysql.NewLease", tableLabel, "mysql.NewLease", mysqlTableName),
-		oneName("mongo", "findOneAndUpdate", "mongo", bestPeer),
-		oneName("etcd", "concurrency.Mutex", "etcd", bestPeer),
-		oneName("zk", "go-zookeeper", "zk", bestPeer),
+		oneName("pgsql.WithTxLock", advisoryLabel, "pgsql.WithTxLock", xactByHand),
+		oneName("mysql.WithTxLock", rowLabel, "mysql.WithTxLock", safeMySQLRow),
+		oneName("mysql.TxLock", rowLabel, "mysql.TxLock", safeMySQLRow),
+		oneName("pg.NewLease", tableLabel, "pg.NewLease", safePGTable),
+		oneName("pgsql.NewLease", tableLabel, "pgsql.NewLease"+withSchema, safePGTable),
+		oneName("mysql.NewLease", tableLabel, "mysql.NewLease", safeMySQLTable),
+		oneName("mongo", "findOneAndUpdate"+unfenced, "mongo", bestPeer),
+		oneName("etcd", "concurrency.Mutex", "etcd", safeMutex),
+		oneName("zk", "go-zookeeper"+unfenced, "zk", bestPeer),
 	},
 }, {
 	[2]panel{{"cart: 1 goroutine", ourRate}, {"cart: 16 goroutines", ourRate}},
 	[]line{
-		severalNames(5, "redis", "redislock", "redis", "redislock"),
-		severalNames(20, "redis", "redislock", "redis", "redislock"),
+		severalNames(5, "redis", "redislock"+unfenced, "redis", "redislock"),
+		severalNames(20, "redis", "redislock"+unfenced, "redis", "redislock"),
 		severalNames(5, "pg.WithTxLocks", advisoryLabel, "pg.WithTxLock", xactByHand),
 		severalNames(20, "pg.WithTxLocks", advisoryLabel, "pg.WithTxLock", xactByHand),
-		{"pg.NewLease, 1 name ‡", tableLabel, cartDots(1, "pg.NewLease"+inRow, pgTableName)},
-		{"pg.NewLease, 1 name", tableLabel, cartDots(1, "pg.NewLease", pgTableName)},
-		severalNames(5, "pg.NewLease", tableLabel, "pg.NewLease", pgTableName),
-		severalNames(20, "pg.NewLease", tableLabel, "pg.NewLease", pgTableName),
+		{"pg.NewLease, 1 name ‡", tableLabel + unfenced, cartDots(1, "pg.NewLease"+inRow, pgTableName)},
+		{"pg.NewLease, 1 name", tableLabel + unfenced, cartDots(1, "pg.NewLease", pgTableName)},
+		severalNames(5, "pg.NewLease", tableLabel+unfenced, "pg.NewLease", pgTableName),
+		severalNames(20, "pg.NewLease", tableLabel+unfenced, "pg.NewLease", pgTableName),
 	},
 }}
 
@@ -97,6 +102,7 @@ var footnotes = []string{
 	"* In pods, the fastest of redislock, redsync and rueidislock.",
 	"† Ours, and the peer's.",
 	"‡ With a token in the row, in place of WithFence.",
+	"§ This peer has no fence, so a paused holder can write late.",
 }
 
 // isPictured reports whether the picture needs the figures of c in w.

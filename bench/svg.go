@@ -35,7 +35,7 @@ const (
 )
 
 const (
-	pictureTitle = "The rate of fencelock, divided by that of a peer without a fence. Right of 1, we are faster."
+	pictureTitle = "The rate of fencelock, divided by that of a peer. Right of 1, we are faster."
 	notMeasured  = "not measured"
 )
 
