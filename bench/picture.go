@@ -99,7 +99,7 @@ var charts = []chart{{
 }}
 
 var footnotes = []string{
-	"* In pods, the fastest of redislock, redsync and rueidislock.",
+	"* In pods, the fastest of redislock, redsync and rueidislock, none of which has a fence.",
 	"† Ours, and the peer's.",
 	"‡ With a token in the row, in place of WithFence.",
 	"§ This peer has no fence, so a paused holder can write late.",
