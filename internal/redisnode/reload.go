@@ -22,7 +22,8 @@ const (
 //
 // # Limits
 //
-// Since go-redis 9.24, our reload waits for one that the client has begun itself.
+// Since go-redis 9.24, our reload waits for one that the client has begun itself. Before 9.24, a
+// late reply can replace a newer map, until the next call to the old master makes us reload again.
 func (n *Node) reloadSlots() {
 	cluster, ok := n.client.(masterLister)
 	if !ok || n.sentinel {
@@ -63,9 +64,9 @@ func reloadOrCancel(cluster masterLister, limit time.Duration) (inTime bool) {
 	return time.Now().Before(deadline) // a connection can time out before ctx has an error
 }
 
-// reloadOrAbandon lets a reload run on after the limit. Before 9.24, go-redis concludes from a
-// cancelled reload that no node is reachable. It then draws from all addresses that it has ever
-// seen, most of which may be dead.
+// reloadOrAbandon lets a reload run on after the limit, for up to longestReload. Before 9.24,
+// go-redis concludes from a cancelled reload that no node is reachable. It then draws from all
+// addresses that it has ever seen, most of which may be dead.
 func reloadOrAbandon(cluster masterLister, limit time.Duration) (inTime bool) {
 	ended := make(chan struct{})
 	go func() {

@@ -18,11 +18,12 @@ import (
 	"github.com/fencelock/fencelock/internal/backoff"
 )
 
-// No test dials these. They are no host names, which go-redis 9.24 would look up.
+// No test dials these addresses. Some versions of go-redis would look up a host name, or rewrite a
+// loopback address.
 const (
-	oldMaster  = "127.0.0.1:1"
-	newMaster  = "127.0.0.1:2"
-	formerHost = "127.0.0.2"
+	oldMaster  = "192.0.2.1:6379"
+	newMaster  = "192.0.2.2:6379"
+	formerHost = "192.0.2.3"
 )
 
 func refuseDial(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
