@@ -384,3 +384,19 @@ func TestRunReturnsTheErrorOfAContextThatEndsItsFirstAttempt(t *testing.T) {
 		require.Equal(t, context.DeadlineExceeded, New(open(t, server), "a").Run(ctx, ignore))
 	})
 }
+
+// Two names can have the same token, and two backends the same name.
+func TestRunReturnsTheLossOfALockThatResemblesItsOwn(t *testing.T) {
+	for name, offset := range map[string]fencelock.Token{"a": 1, "b": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			var loss error
+			e := New(open(t, mem.NewServer()), "a")
+			err := e.Run(t.Context(), func(_ context.Context, token fencelock.Token) error {
+				require.NoError(t, loss, "Run has begun a second term")
+				loss = &fencelock.LostError{Name: name, Token: token + offset}
+				return loss
+			})
+			require.Same(t, loss, err)
+		})
+	}
+}

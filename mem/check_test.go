@@ -235,3 +235,26 @@ func TestTwoHoldersAreReportedEvenIfTheContextEndsDuringTheCleanUp(t *testing.T)
 		require.Contains(t, findings[0].Message, "two holders")
 	})
 }
+
+func TestAnUnansweredSurveyEndsCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, began := lockerWithDriver(t, unchanged), time.Now()
+		l.Link().BlackHole()
+		_, err := l.Check(t.Context())
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Less(t, time.Since(began), time.Minute)
+	})
+}
+
+func TestACancelledCheckDoesNotWaitForACleanUpThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, began := lockerWithDriver(t, unchanged), time.Now()
+		l.Link().Delay(20 * time.Millisecond)
+		time.AfterFunc(90*time.Millisecond, l.Link().BlackHole) // during the trial
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := l.Check(ctx)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.LessOrEqual(t, time.Since(began), time.Second+100*time.Millisecond)
+	})
+}

@@ -531,3 +531,26 @@ func TestTryAcquireAcceptsWaitAndDoesNotWait(t *testing.T) {
 		require.Zero(t, time.Since(start))
 	})
 }
+
+// Both answers end only the call whose options were used, here that of a semaphore for one slot.
+func TestAnAnswerForAWaiterThatHasLeftSparesTheOthers(t *testing.T) {
+	for _, late := range []error{fencelock.ErrHeld, Unfit(errBroken)} {
+		bubble(t, func(t *testing.T, s *server, l *Locker) {
+			s.on("try", func(context.Context, Request) error {
+				switch s.count("try") {
+				case 1:
+					return Temporary(errBroken) // so that the next attempt outlives its caller
+				case 2:
+					time.Sleep(2 * time.Second)
+					return late
+				}
+				return nil
+			})
+			once := func(o *option.Set) { o.Once = true }
+			first := acquireAsync(t.Context(), l, "a", once, fencelock.Wait(time.Second))
+			synctest.Wait()
+			acquire(t, l, "a", fencelock.Wait(time.Minute))
+			require.ErrorIs(t, (<-first).err, context.DeadlineExceeded)
+		})
+	}
+}

@@ -307,3 +307,13 @@ func TestARepeatedReleaseReportsALoss(t *testing.T) {
 		require.ErrorIs(t, k.Release(t.Context()), fencelock.ErrLost)
 	})
 }
+
+func TestAnUnansweredReleaseEndsEvenWithoutADeadline(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		k := acquire(t, l, "a")
+		s.on("release", hang)
+		start := time.Now()
+		require.ErrorIs(t, k.Release(t.Context()), context.DeadlineExceeded)
+		require.Equal(t, CallTimeout(ttl), time.Since(start))
+	})
+}

@@ -38,6 +38,8 @@ func brokenRule(l *Locker, id entryID, e *entry) int {
 	}
 	switch s, timer := e.lease, l.renewals.next; {
 	case s == nil:
+	case s.request.Key != l.Key(e.name), s.request.Scope != e.scope: // the lease of another lock
+		return 1
 	case s.lock.state != lockHeld, s.lock.lease != s, l.closed && !s.lock.heldByEngine:
 		return 3
 	case s.lock.token < s.grant.First, s.lock.token > s.grant.Last:

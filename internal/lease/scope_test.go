@@ -28,7 +28,7 @@ func withScopes(t *testing.T, f func(t *testing.T, s *server, l *Locker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
-		l := newLocker(t, scoping{batching{s}})
+		l := newLocker(t, scoping{batching{s}}, fencelock.Prefix("app/"))
 		l.defaults.BulkFor = l
 		f(t, s, l)
 	})
@@ -43,7 +43,7 @@ func TestAHolderInAnotherScopeDoesNotAnswerForTheServer(t *testing.T) {
 	})
 }
 
-func TestABatchHasTheScopeOfItsCaller(t *testing.T) {
+func TestABatchHasThePrefixAndTheScopeOfItsCaller(t *testing.T) {
 	withScopes(t, func(t *testing.T, s *server, l *Locker) {
 		s.on("try", func(_ context.Context, r Request) error {
 			assert.Equal(t, "tenant", r.Scope, r.Key)
@@ -70,8 +70,10 @@ func TestOnlyAWaiterRepeatsAnUnansweredLookUpOfAScope(t *testing.T) {
 	withScopes(t, func(t *testing.T, s *server, l *Locker) {
 		hangOnce := func(ctx context.Context, r Request) error { s.on("scope", nil); return hang(ctx, r) }
 		s.on("scope", hangOnce)
+		start := time.Now()
 		_, err := l.TryAcquire(t.Context(), "a")
 		require.ErrorIs(t, err, errNoAnswer)
+		require.Equal(t, AnswerLimit(ttl), time.Since(start))
 
 		s.on("scope", hangOnce)
 		acquire(t, l, "a")
