@@ -392,7 +392,7 @@ func TestRunReturnsTheLossOfALockThatResemblesItsOwn(t *testing.T) {
 			var loss error
 			e := New(open(t, mem.NewServer()), "a")
 			err := e.Run(t.Context(), func(_ context.Context, token fencelock.Token) error {
-				require.NoError(t, loss, "Run has begun a second term")
+				require.NoError(t, loss, "Run has taken the loss for its own, and leads again")
 				loss = &fencelock.LostError{Name: name, Token: token + offset}
 				return loss
 			})

@@ -256,5 +256,6 @@ func TestACancelledCheckDoesNotWaitForACleanUpThatHangs(t *testing.T) {
 		_, err := l.Check(ctx)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.LessOrEqual(t, time.Since(began), time.Second+100*time.Millisecond)
+		require.NotEmpty(t, l.driver.server.Held(), "the trial has left nothing to clean up")
 	})
 }

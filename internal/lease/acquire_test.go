@@ -532,7 +532,8 @@ func TestTryAcquireAcceptsWaitAndDoesNotWait(t *testing.T) {
 	})
 }
 
-// Both answers end only the call whose options were used, here that of a semaphore for one slot.
+// A refusal of a call with Once, or an Unfit error, ends only the call whose options were used. If
+// that waiter has already left, removing it again would empty the wait list.
 func TestAnAnswerForAWaiterThatHasLeftSparesTheOthers(t *testing.T) {
 	for _, late := range []error{fencelock.ErrHeld, Unfit(errBroken)} {
 		bubble(t, func(t *testing.T, s *server, l *Locker) {
@@ -551,6 +552,7 @@ func TestAnAnswerForAWaiterThatHasLeftSparesTheOthers(t *testing.T) {
 			synctest.Wait()
 			acquire(t, l, "a", fencelock.Wait(time.Minute))
 			require.ErrorIs(t, (<-first).err, context.DeadlineExceeded)
+			require.Equal(t, 3, s.count("try"), "one attempt follows the late answer %q", late)
 		})
 	}
 }

@@ -47,6 +47,7 @@ func TestABatchHasThePrefixAndTheScopeOfItsCaller(t *testing.T) {
 	withScopes(t, func(t *testing.T, s *server, l *Locker) {
 		s.on("try", func(_ context.Context, r Request) error {
 			assert.Equal(t, "tenant", r.Scope, r.Key)
+			assert.Regexp(t, "^app/", r.Key)
 			return nil
 		})
 		ctx := context.WithValue(t.Context(), tenantKey{}, "tenant")
