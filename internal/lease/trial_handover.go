@@ -16,6 +16,10 @@ const (
 
 	// wakeRounds is how often a wake-up must fail to arrive. Once may be a busy machine.
 	wakeRounds = 3
+
+	// sleeperBackoff is so long because a pause has full jitter. A poll that fell within wakeLimit
+	// would pass for a wake-up.
+	sleeperBackoff = 365 * 24 * time.Hour
 )
 
 // handOver passes the lock from holder to a waiter, and reports whether the server woke the waiter.
@@ -23,7 +27,7 @@ const (
 func (t *trial) handOver(ctx context.Context, holder, poller *Locker) (woken bool, err error) {
 	if !t.Polls {
 		s := t.settings
-		s.BackoffMin, s.BackoffMax = time.Hour, time.Hour
+		s.BackoffMin, s.BackoffMax = sleeperBackoff, sleeperBackoff
 		sleeper, addErr := t.addContender(t.NewDriver, s)
 		if addErr != nil {
 			return false, addErr
