@@ -117,7 +117,7 @@ func TestAReloadThatHangsDoesNotSendTheClientToFormerAddresses(t *testing.T) {
 		for i := range 200 {
 			former = append(former, fmt.Sprintf("%s:%d", formerHost, i+1))
 		}
-		client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: former})
+		client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: former, Dialer: refuseDial})
 		defer client.Close()
 		client.OnNewNode(func(node *redis.Client) {
 			node.AddHook(fakeNode(func(ctx context.Context) ([]redis.ClusterSlot, error) {
