@@ -48,7 +48,9 @@ func StartMongoDB(tb testing.TB, args ...string) *MongoDB {
 // StartOldMongoDB starts a standalone server of the oldest version that we support.
 func StartOldMongoDB(tb testing.TB) *MongoDB {
 	tb.Helper()
-	m, err := startMongoDB(mongod(tb, "mongod-5.0"), tempDir(tb))
+	dir := dirOnTmpfs(shmDir, mongodRoom, tempDir(tb))
+	tb.Cleanup(func() { _ = os.RemoveAll(dir) })
+	m, err := startMongoDB(mongod(tb, "mongod-5.0"), dir)
 	return ownMongoDB(tb, m, err)
 }
 

@@ -3,11 +3,10 @@ package testserver
 import (
 	"os"
 	"syscall"
-	"testing"
 )
 
 // mongod cannot skip fsync as our other servers do, and on a busy disk a write can outlast the TTL
-// of a test. So the short tests keep its data in memory, if there is room.
+// of a test. So the servers of the conformance suites keep their data in memory, if there is room.
 const (
 	shmDir     = "/dev/shm"
 	mongodRoom = 2 << 30 // bytes
@@ -17,9 +16,7 @@ const (
 type sharedMongoDB struct{ *MongoDB }
 
 func startSharedMongoDB(path, dir string) (sharedMongoDB, error) {
-	if testing.Short() {
-		dir = dirOnTmpfs(shmDir, mongodRoom, dir)
-	}
+	dir = dirOnTmpfs(shmDir, mongodRoom, dir)
 	m, err := startMongoDBPrimary(path, dir)
 	if err != nil {
 		_ = os.RemoveAll(dir)
