@@ -25,8 +25,8 @@ const (
 // Since go-redis 9.24, our reload waits for one that the client has begun itself. Before 9.24, a
 // late reply can replace a newer map, until the next call to the old master makes us reload again.
 //
-// The limit also grows while no node is reachable. Right after such an outage, a reload that asks
-// a dead node can therefore dial for the whole 25 s.
+// The time limit also grows while all nodes are silent. Right after such an outage, a reload that
+// asks a dead node can therefore dial for the whole 25 s.
 func (n *Node) reloadSlots() {
 	cluster, ok := n.client.(masterLister)
 	if !ok || n.sentinel {

@@ -6,7 +6,7 @@ import (
 )
 
 // mongod cannot skip fsync as our other servers do, and on a busy disk a write can outlast the TTL
-// of a test. So the servers of the conformance suites keep their data in memory, if there is room.
+// of a test. So SharedMongoDB and StartOldMongoDB keep their data in memory, if there is room.
 const (
 	shmDir     = "/dev/shm"
 	mongodRoom = 2 << 30 // bytes
