@@ -269,3 +269,27 @@ func TestTheFunctionOfWithLocksIsInsideEachOfItsLocks(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, inner.Err(), context.Canceled)
 }
+
+// losingTheFirst grants "a", and loses that lock during the wait for another.
+type losingTheFirst struct{ *foreign }
+
+func (l losingTheFirst) Acquire(
+	ctx context.Context, name string, _ ...fencelock.Option,
+) (fencelock.Lock, error) {
+	if name == "a" {
+		return l.foreign, nil
+	}
+	l.err = fencelock.ErrLost
+	close(l.lost)
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestWithLocksStopsWaitingAfterABareErrLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locker := losingTheFirst{&foreign{lost: make(chan struct{})}}
+		err := fencelock.WithLocks(t.Context(), locker, []string{"a", "b"}, nothing)
+		require.ErrorContains(t, err, "did not call the function")
+		require.NotErrorIs(t, err, fencelock.ErrLost)
+	})
+}

@@ -272,3 +272,16 @@ func TestABatchThatIsDroppedAfterItsWaitFreesItsRoom(t *testing.T) {
 		require.Zero(t, l.room.extraNames)
 	})
 }
+
+func TestABatchThatGetsItsRoomAfterCloseIsNotSent(t *testing.T) {
+	withBatches(t, func(t *testing.T, s *server, l *Locker) {
+		done := l.room.forBatchTry(1 + batchTryLimit)
+		tried := make(chan []fencelock.Lock)
+		go func() { tried <- (&bulk{locker: l, failed: map[string]error{}}).try(t.Context(), cart) }()
+		synctest.Wait()
+		require.NoError(t, l.Close(t.Context()))
+		done()
+		require.Empty(t, <-tried)
+		require.Zero(t, s.count("prefix"))
+	})
+}

@@ -123,3 +123,31 @@ func TestALockThatMinHoldKeepsHasNoFurtherEvents(t *testing.T) {
 		require.Equal(t, []fencelock.EventKind{fencelock.EventAcquire, fencelock.EventRelease}, kinds)
 	}, fencelock.Observe(func(_ context.Context, e fencelock.Event) { kinds = append(kinds, e.Kind) }))
 }
+
+func TestAFullQueueTakesTheEndOfEachLockThatTheObserverKnows(t *testing.T) {
+	var resume chan struct{}
+	kinds := map[string][]fencelock.EventKind{}
+	bubble(t, func(t *testing.T, _ *server, l *Locker) {
+		resume = make(chan struct{})
+		defer close(resume)
+		released := acquire(t, l, "released")
+		acquire(t, l, "lost")
+		synctest.Wait()
+		for range maxQueuedEvents {
+			l.Warn(t.Context(), "filler", errBroken)
+		}
+		free(t, released)
+		free(t, acquire(t, l, "unknown"))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		require.ErrorIs(t, l.Close(ctx), context.DeadlineExceeded)
+	}, fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+		<-resume
+		kinds[e.Name] = append(kinds[e.Name], e.Kind)
+	}))
+	delete(kinds, "filler")
+	require.Equal(t, map[string][]fencelock.EventKind{
+		"released": {fencelock.EventAcquire, fencelock.EventRelease},
+		"lost":     {fencelock.EventAcquire, fencelock.EventLose},
+	}, kinds)
+}

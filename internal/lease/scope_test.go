@@ -80,3 +80,22 @@ func TestOnlyAWaiterRepeatsAnUnansweredLookUpOfAScope(t *testing.T) {
 		acquire(t, l, "a")
 	})
 }
+
+func TestAFailedLookUpOfAScopeIsNotRepeated(t *testing.T) {
+	withScopes(t, func(t *testing.T, s *server, l *Locker) {
+		s.on("scope", inOrder(breaks, takes(0)))
+		_, err := l.Acquire(t.Context(), "a")
+		require.ErrorIs(t, err, errBroken)
+		require.Zero(t, s.count("try"))
+	})
+}
+
+func TestACancelledCallLooksUpNoScope(t *testing.T) {
+	withScopes(t, func(t *testing.T, s *server, l *Locker) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err := l.Acquire(ctx, "a")
+		require.ErrorIs(t, err, context.Canceled)
+		require.Zero(t, s.count("scope"))
+	})
+}

@@ -90,3 +90,21 @@ func TestASharedLockAsksForOneToken(t *testing.T) {
 		require.Equal(t, 1, tokens)
 	})
 }
+
+func TestASharedTokenBelowMinTokenIsNotUsed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer()
+		s.on("try", inOrder(takes(0), breaks))
+		l := newLocker(t, sharing{s})
+		_, err := l.Acquire(t.Context(), "a", fencelock.Shared(), fencelock.MinToken(8))
+		require.ErrorIs(t, err, errBroken)
+	})
+}
+
+func TestSharedHidesNoBadOption(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLocker(t, sharing{newServer()})
+		_, err := l.Acquire(t.Context(), "a", fencelock.Shared(), fencelock.MinHold(ttl))
+		require.ErrorContains(t, err, "exclude each other")
+	})
+}

@@ -36,3 +36,8 @@ func TestTheWaitForATurnCountsOnlyFromTheLastAnswer(t *testing.T) {
 		})
 	}
 }
+
+// A driver may make its other requests wait in the same queue as its attempts.
+func TestARequestThatIsNoAttemptMayAwaitItsTurn(t *testing.T) {
+	require.NotPanics(t, func() { AwaitTurn(t.Context(), time.Now)() })
+}
