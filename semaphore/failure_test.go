@@ -68,3 +68,26 @@ func TestASlotThatArrivesAsTheWaitEndsIsReturned(t *testing.T) {
 		require.NoError(t, r.lock.Err())
 	})
 }
+
+func TestASlotThatArrivesAsAPollFailsIsReturned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, start := mem.NewServer(), time.Now()
+		taken := takeAll(t, New(open(t, server), 2))
+		late := func(ctx context.Context, name string, once bool, acquire attempt) (fencelock.Lock, error) {
+			if once && time.Now().After(start) {
+				return nil, errors.New("the poll has failed")
+			}
+			lock, err := acquire()
+			if err == nil && !strings.HasSuffix(name, "search") {
+				<-ctx.Done()
+			}
+			return lock, err
+		}
+		got := acquireAsync(t.Context(), New(spy{open(t, server), late}, 2))
+		synctest.Wait()
+		releaseAll(t, taken)
+		r := <-got
+		require.NoError(t, r.err)
+		require.NoError(t, r.lock.Err())
+	})
+}

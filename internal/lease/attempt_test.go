@@ -99,3 +99,14 @@ func TestNeitherAQueueNorAFailureCountsAsLatency(t *testing.T) {
 		require.Zero(t, l.latency)
 	})
 }
+
+func TestADriverCanReportADelayWhenTheWaitEnds(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.on("try", func(ctx context.Context, _ Request) error {
+			<-ctx.Done()
+			return Delay{Cause: errBroken}
+		})
+		_, err := l.Acquire(t.Context(), "a", fencelock.Wait(ttl))
+		require.ErrorIs(t, err, errBroken)
+	})
+}

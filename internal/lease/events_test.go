@@ -136,6 +136,7 @@ func TestAFullQueueTakesTheEndOfEachLockThatTheObserverKnows(t *testing.T) {
 		for range maxQueuedEvents {
 			l.Warn(t.Context(), "filler", errBroken)
 		}
+		time.Sleep(ttl) // the events of these renewals are dropped
 		free(t, released)
 		free(t, acquire(t, l, "unknown"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
