@@ -91,3 +91,18 @@ func TestASlotThatArrivesAsAPollFailsIsReturned(t *testing.T) {
 		require.NoError(t, r.lock.Err())
 	})
 }
+
+// The Wait of a slot can end just before that of the call.
+func TestTheRefusalOfAQueuedSlotCarriesTheNameOfTheCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		refuse := func(_ context.Context, name string, _ bool, acquire attempt) (fencelock.Lock, error) {
+			if name == slot("a", 0) {
+				return nil, &fencelock.HeldError{Name: name}
+			}
+			return acquire()
+		}
+		s := New(spy{open(t, mem.NewServer()), refuse}, 1)
+		_, err := s.Acquire(t.Context(), "a", fencelock.Wait(time.Second))
+		require.Equal(t, &fencelock.HeldError{Name: "a"}, err)
+	})
+}

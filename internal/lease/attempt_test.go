@@ -110,3 +110,15 @@ func TestADriverCanReportADelayWhenTheWaitEnds(t *testing.T) {
 		require.ErrorIs(t, err, errBroken)
 	})
 }
+
+func TestACancelledTryAcquireMakesNoSecondAttempt(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		s.on("try", hang)
+		ctx, cancel := context.WithTimeout(t.Context(), ttl)
+		defer cancel()
+		_, err := l.TryAcquire(ctx, "a")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		synctest.Wait()
+		require.Equal(t, 1, s.count("try"))
+	})
+}

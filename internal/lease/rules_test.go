@@ -35,6 +35,9 @@ func brokenRule(l *Locker, id entryID, e *entry) int {
 		if w.lock != nil || w.err != nil || !w.listed || l.closed {
 			return 3
 		}
+		if w.oneShot && w.done != nil { // another goroutine makes its attempt
+			return 3
+		}
 	}
 	switch s, timer := e.lease, l.renewals.next; {
 	case s == nil:

@@ -148,3 +148,13 @@ func TestTheLongestDurationsWork(t *testing.T) {
 		require.Empty(t, s.holder("a"))
 	})
 }
+
+// The last waiter can leave between a release and the start of the next attempt's goroutine.
+func TestAnEntryWithoutWaitersDoesNotStepBack(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		start := time.Now()
+		l.acquireLoop(t.Context(), &entry{justReleased: true}, false)
+		require.Zero(t, time.Since(start))
+		require.Zero(t, s.count("try"))
+	})
+}
