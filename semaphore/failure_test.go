@@ -49,7 +49,7 @@ func TestAFailureDuringTheWaitReachesTheCaller(t *testing.T) {
 }
 
 // Nobody else could release that slot, and its renewals would keep it taken.
-func TestASlotThatArrivesAsTheWaitEndsIsReturned(t *testing.T) {
+func TestASlotThatArrivesAsTheWaitEndsGoesToTheCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := mem.NewServer()
 		taken := takeAll(t, New(open(t, server), 1))
@@ -69,7 +69,7 @@ func TestASlotThatArrivesAsTheWaitEndsIsReturned(t *testing.T) {
 	})
 }
 
-func TestASlotThatArrivesAsAPollFailsIsReturned(t *testing.T) {
+func TestASlotThatArrivesAsAPollFailsGoesToTheCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, start := mem.NewServer(), time.Now()
 		taken := takeAll(t, New(open(t, server), 2))
@@ -104,5 +104,24 @@ func TestTheRefusalOfAQueuedSlotCarriesTheNameOfTheCaller(t *testing.T) {
 		s := New(spy{open(t, mem.NewServer()), refuse}, 1)
 		_, err := s.Acquire(t.Context(), "a", fencelock.Wait(time.Second))
 		require.Equal(t, &fencelock.HeldError{Name: "a"}, err)
+	})
+}
+
+func TestARefusalStandsIfTheWaitEndsBeforeTheSearchBegins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		takeAll(t, New(open(t, server), 1))
+		delayed := false
+		slow := func(ctx context.Context, name string, _ bool, acquire attempt) (fencelock.Lock, error) {
+			if strings.HasSuffix(name, "search") {
+				delayed = true
+				<-ctx.Done()
+			}
+			return acquire()
+		}
+		s := New(spy{open(t, server), slow}, 1)
+		_, err := s.Acquire(t.Context(), "a", fencelock.Wait(time.Second))
+		require.Equal(t, &fencelock.HeldError{Name: "a"}, err)
+		require.True(t, delayed)
 	})
 }

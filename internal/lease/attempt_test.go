@@ -41,7 +41,7 @@ func TestErrRegressedGoesOnlyToTheWaiterWhoseOptionsWereUsed(t *testing.T) {
 	})
 }
 
-// A refusal has no time of its grant, which must not pass for a suspension.
+// A refusal has a zero Grant.Since, which must not look like a suspension.
 func TestARefusalIsNeverConfirmed(t *testing.T) {
 	bubble(t, func(t *testing.T, s *server, l *Locker) {
 		l.clockJump = func(_, _ time.Time) time.Duration { return time.Hour }
@@ -52,7 +52,7 @@ func TestARefusalIsNeverConfirmed(t *testing.T) {
 	})
 }
 
-func TestALossDuringAnAttemptKeepsItsCauseButIsNotErrLost(t *testing.T) {
+func TestALossDuringAnAttemptNamesItsCauseButIsNotErrLost(t *testing.T) {
 	for want, loss := range map[string]*fencelock.LostError{
 		errGrantExpired.Error(): {Reason: fencelock.Expired},
 		errBroken.Error():       {Reason: fencelock.SessionGone, Cause: errBroken},

@@ -124,7 +124,7 @@ func TestALockThatMinHoldKeepsHasNoFurtherEvents(t *testing.T) {
 	}, fencelock.Observe(func(_ context.Context, e fencelock.Event) { kinds = append(kinds, e.Kind) }))
 }
 
-func TestAFullQueueTakesTheEndOfEachLockThatTheObserverKnows(t *testing.T) {
+func TestAFullEventQueueTakesTheEndOfEachLockThatTheObserverKnows(t *testing.T) {
 	var resume chan struct{}
 	kinds := map[string][]fencelock.EventKind{}
 	bubble(t, func(t *testing.T, _ *server, l *Locker) {

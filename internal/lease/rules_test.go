@@ -35,7 +35,7 @@ func brokenRule(l *Locker, id entryID, e *entry) int {
 		if w.lock != nil || w.err != nil || !w.listed || l.closed {
 			return 3
 		}
-		if w.oneShot && w.done != nil { // another goroutine makes its attempt
+		if w.oneShot && w.done != nil { // it must not wait for the attempt of another goroutine
 			return 3
 		}
 	}
