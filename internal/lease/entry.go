@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -113,6 +114,15 @@ func (e *entry) refusedLocked(left time.Duration) {
 // wasHeldLocked reports whether somebody, here or elsewhere, is known to have had the lock while w waited.
 func (e *entry) wasHeldLocked(w *waiter) bool {
 	return w.wasHeld || e.heldElsewhere || e.lease != nil || e.lastHeldHere.After(w.start)
+}
+
+// hasSuccessorLocked reports whether somebody is known to have taken over a lock that is lost.
+func (l *Locker) hasSuccessorLocked(lost *lock) bool {
+	if why, ok := errors.AsType[*fencelock.LostError](lost.err); ok && why.Reason == fencelock.Taken {
+		return true
+	}
+	e := l.entries[lost.lease.entry.entryID]
+	return e != nil && (e.lease != nil || e.heldElsewhere)
 }
 
 // heldForLocked returns for how long the present holder, here or elsewhere, may keep the lock without renewing it.

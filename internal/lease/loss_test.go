@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,4 +60,70 @@ func TestAWaiterWhoseSessionEndsBeforeItWakesWaitsAgain(t *testing.T) {
 		require.NoError(t, acquire(t, l, "a").Err())
 		require.Error(t, life.Err(), "no grant had the session")
 	})
+}
+
+// The second attempt is granted, but its lock is lost before the waiter wakes. The third one hangs.
+func TestAWaitersOwnLostGrantDoesNotCountAsAHolder(t *testing.T) {
+	for first, wantHeld := range map[error]bool{fencelock.ErrHeld: true, Temporary(errBroken): false} {
+		bubble(t, func(t *testing.T, s *server, l *Locker) {
+			life, endSession := context.WithCancel(t.Context())
+			s.life = withoutCallback{endsWhenAsked{life, endSession}}
+			s.on("try", inOrder(failsWith(first), takes(0), hang))
+			_, err := l.Acquire(t.Context(), "a", fencelock.Wait(ttl))
+			require.Error(t, err)
+			require.Equal(t, wantHeld, errors.Is(err, fencelock.ErrHeld), "after %q: %v", first, err)
+			require.Equal(t, 3, s.count("try"))
+		})
+	}
+}
+
+func TestAWaiterThatLosesAPassedLockRemembersItsHolder(t *testing.T) {
+	bubble(t, func(t *testing.T, s *server, l *Locker) {
+		holder := acquire(t, l, "a").(*lock)
+		waiter := acquireAsync(t.Context(), l, "a", fencelock.Wait(ttl))
+		synctest.Wait()
+		life, endSession := context.WithCancel(t.Context())
+		holder.lease.grant.Life = endsWhenAsked{life, endSession} // it ends after Release has looked
+		s.on("try", hang)
+		free(t, holder)
+		require.ErrorIs(t, (<-waiter).err, fencelock.ErrHeld)
+		require.Zero(t, s.count("release"), "the lock was passed on")
+	})
+}
+
+// The test keeps the mutex, so the waiter wakes only after its grant, its loss and the end of ctx.
+func TestAWaiterThatWakesTooLateReportsAKnownHolder(t *testing.T) {
+	for _, holder := range []string{"took the lock", "is local", "refused another waiter"} {
+		t.Run(holder, func(t *testing.T) {
+			bubble(t, func(t *testing.T, s *server, l *Locker) {
+				s.on("try", failsWith(Temporary(errBroken)))
+				ctx, cancel := context.WithCancel(t.Context())
+				late := acquireAsync(ctx, l, "a")
+				synctest.Wait()
+
+				l.mu.Lock()
+				e, now := l.onlyEntryLocked(), time.Now()
+				grant := func(e *entry) {
+					e.cancelAttempt()
+					l.startLeaseLocked(e, newRequest(e, &l.defaults), Grant{Since: now, TTL: ttl}, now)
+				}
+				grant(e)
+				if holder == "took the lock" {
+					l.loseLocked(e.lease, fencelock.LostError{Reason: fencelock.Taken})
+				} else {
+					l.loseLocked(e.lease, fencelock.LostError{Reason: fencelock.Deleted})
+					newer := l.newEntryLocked(e.entryID)
+					newer.cancelAttempt = func() {}
+					newer.waiters.add(&waiter{settings: &l.defaults})
+					newer.refusedLocked(ttl)
+					if holder == "is local" {
+						grant(newer)
+					}
+				}
+				cancel()
+				l.mu.Unlock()
+				require.ErrorIs(t, (<-late).err, fencelock.ErrHeld)
+			})
+		})
+	}
 }
