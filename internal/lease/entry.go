@@ -122,7 +122,7 @@ func (l *Locker) hasSuccessorLocked(lost *lock) bool {
 		return true
 	}
 	e := l.entries[lost.lease.entry.entryID]
-	return e != nil && (e.lease != nil || e.heldElsewhere)
+	return e != nil && (e.state != acquiring || e.heldElsewhere)
 }
 
 // heldForLocked returns for how long the present holder, here or elsewhere, may keep the lock without renewing it.

@@ -93,7 +93,9 @@ func TestAWaiterThatLosesAPassedLockRemembersItsHolder(t *testing.T) {
 
 // The test keeps the mutex, so the waiter wakes only after its grant, its loss and the end of ctx.
 func TestAWaiterThatWakesTooLateReportsAKnownHolder(t *testing.T) {
-	for _, holder := range []string{"took the lock", "is local", "refused another waiter"} {
+	for _, holder := range []string{
+		"took the lock", "is local", "is releasing", "refused another waiter", "is unknown",
+	} {
 		t.Run(holder, func(t *testing.T) {
 			bubble(t, func(t *testing.T, s *server, l *Locker) {
 				s.on("try", failsWith(Temporary(errBroken)))
@@ -115,14 +117,21 @@ func TestAWaiterThatWakesTooLateReportsAKnownHolder(t *testing.T) {
 					newer := l.newEntryLocked(e.entryID)
 					newer.cancelAttempt = func() {}
 					newer.waiters.add(&waiter{settings: &l.defaults})
-					newer.refusedLocked(ttl)
-					if holder == "is local" {
+					switch holder {
+					case "is local":
 						grant(newer)
+					case "is releasing":
+						grant(newer)
+						newer.lease.lock.beginReleaseLocked()
+					case "refused another waiter":
+						newer.refusedLocked(ttl)
 					}
 				}
 				cancel()
 				l.mu.Unlock()
-				require.ErrorIs(t, (<-late).err, fencelock.ErrHeld)
+				err := (<-late).err
+				require.ErrorIs(t, err, context.Canceled)
+				require.Equal(t, holder != "is unknown", errors.Is(err, fencelock.ErrHeld))
 			})
 		})
 	}
