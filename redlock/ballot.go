@@ -96,6 +96,9 @@ func (b *ballot) result(missing int) result {
 	case of[accepted]+missing >= b.quorum():
 		return undecided
 	case of[accepted]+missing+higher >= b.quorum():
+		if missing > 0 && b.isApart() {
+			return undecided // only the missing votes can tell which tokens are worth proposing
+		}
 		return outdated
 	case missing > 0:
 		return undecided // nothing can be won any more, but votes that are still to come have to be given back
@@ -126,13 +129,34 @@ func (b *ballot) highest(minimum fencelock.Token) (greatest fencelock.Token, ok 
 // isExceedable reports whether a majority may accept a token above t. Without this check, one node whose counter is out of
 // reach for the others could spoil the name.
 func (b *ballot) isExceedable(t fencelock.Token) bool {
-	accepting := 0
+	accepting := b.count(func(v vote) bool { return v.mayAccept(t + 1) })
+	return t < maxToken && accepting >= b.quorum()
+}
+
+// isApart reports whether the nodes that have answered cannot form a majority for any token,
+// because of the distance between their clocks or counters, and not because of a holder.
+func (b *ballot) isApart() bool {
+	answers := b.count(func(v vote) bool { return v.verdict != silent })
+	if b.has(held) || answers < b.quorum() && !b.has(ahead) {
+		return false
+	}
+	return !slices.ContainsFunc(b.votes, func(candidate vote) bool {
+		t := candidate.greatest() + 1
+		return b.count(func(v vote) bool { return v.verdict != silent && v.mayAccept(t) }) >= b.quorum()
+	})
+}
+
+func (b *ballot) has(kind verdict) bool {
+	return slices.ContainsFunc(b.votes, func(v vote) bool { return v.verdict == kind })
+}
+
+func (b *ballot) count(matches func(vote) bool) (n int) {
 	for _, v := range b.votes {
-		if v.mayAccept(t + 1) {
-			accepting++
+		if matches(v) {
+			n++
 		}
 	}
-	return t < maxToken && accepting >= b.quorum()
+	return n
 }
 
 // hasForgetful reports whether a node has refused the block because it remembers no tokens. It accepts only single

@@ -1,0 +1,105 @@
+package redlock
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+)
+
+// startApart starts a node for each number, whose counter of "x" is so many days ahead.
+func startApart(t *testing.T, days ...fencelock.Token) ensemble {
+	t.Helper()
+	e := start(t, len(days))
+	for i, node := range e {
+		node.Do("HSET", stateKey("x"), "counter", (clockNow() + days[i]*day).String())
+	}
+	return e
+}
+
+// slowToAccept delays the replies in which a node accepts a proposal, as a slow fsync does.
+func slowToAccept(nodes []redis.UniversalClient) []redis.UniversalClient {
+	isAccepted := func(c redis.Cmder) bool {
+		cmd, ok := c.(*redis.Cmd)
+		return ok && cmd.Val() == replyAccepted
+	}
+	for _, node := range nodes {
+		node.AddHook(hook(func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+			err := send()
+			if slices.ContainsFunc(cmds, isAccepted) {
+				time.Sleep(10 * time.Millisecond)
+			}
+			return err
+		}))
+	}
+	return nodes
+}
+
+// A caller that gets ErrHeld skips its job, and nobody learns that the nodes need repair.
+func TestNodesThatAreDaysApartAreNotTakenForAHolder(t *testing.T) {
+	t.Parallel()
+	for _, days := range [][]fencelock.Token{{0, 3, 6}, {0, 3, 3, 6, 6}} {
+		t.Run(fmt.Sprint(days), func(t *testing.T) {
+			t.Parallel()
+			e := startApart(t, days...)
+			l := open(t, slowToAccept(clients(t, e.addrs()...)), NodeTimeout(time.Hour))
+			_, err := l.TryAcquire(within(t, generous), "x")
+			require.ErrorContains(t, err, "check the clocks")
+			require.NotErrorIs(t, err, fencelock.ErrHeld)
+			require.NoError(t, l.driver.wait(within(t, generous)))
+			require.Empty(t, e.residue())
+		})
+	}
+}
+
+func TestALockWaitsForTheOnlyNodeThatCouldCompleteAMajority(t *testing.T) {
+	t.Parallel()
+	e := startApart(t, 0, 3, 0)
+	e[2].Do("ACL", "SETUSER", "default", "-@scripting")
+	l := open(t, slowToAccept(clients(t, e.addrs()...)), NodeTimeout(time.Hour))
+	_, err := l.TryAcquire(within(t, generous), "x")
+	require.ErrorContains(t, err, "check the clocks")
+	require.ErrorContains(t, err, e[2].Addr())
+	require.NotErrorIs(t, err, fencelock.ErrHeld)
+	require.NoError(t, l.driver.wait(within(t, generous)))
+
+	// The node returns when the engine undoes the waiter's first attempt.
+	nodes := clients(t, e.addrs()...)
+	nodes[0].AddHook(hook(func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+		for _, cmd := range cmds {
+			if slices.Contains(cmd.Args(), forRelease) {
+				e[2].Do("ACL", "SETUSER", "default", "+@scripting")
+			}
+		}
+		return send()
+	}))
+	release(t, acquire(t, open(t, nodes), "x"))
+}
+
+func TestABallotWaitsForMoreVotesOnlyIfTheNodesAreApart(t *testing.T) {
+	now := clockNow()
+	near := vote{verdict: stale, counter: now + minute, now: now}
+	far := vote{verdict: stale, counter: now + 3*day, now: now}
+	behind := vote{verdict: ahead, counter: now - 3*day, now: now - 3*day}
+	taken := vote{verdict: held, counter: now - 1, now: now}
+	for what, c := range map[string]struct {
+		votes []vote // of which one is still to come
+		want  result
+	}{
+		"two nodes are apart":              {[]vote{near, far, {}}, undecided},
+		"one is behind, and one is down":   {[]vote{behind, {}, {}}, undecided},
+		"one is stale, and one is down":    {[]vote{near, {}, {}}, outdated},
+		"a majority is far ahead":          {[]vote{far, far, {}}, outdated},
+		"a majority is far behind":         {[]vote{behind, behind, {}}, outdated},
+		"a majority can do without a node": {[]vote{near, near, near, far, {}}, outdated},
+		"the lock is contended":            {[]vote{near, taken, {}}, outdated},
+	} {
+		require.Equal(t, c.want, (&ballot{block{now, now}, c.votes}).result(1), what)
+	}
+}
