@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 )
 
 // startApart starts a node for each number, whose counter of "x" is so many days ahead.
@@ -67,6 +68,7 @@ func TestALockWaitsForTheOnlyNodeThatCouldCompleteAMajority(t *testing.T) {
 	require.ErrorContains(t, err, "check the clocks")
 	require.ErrorContains(t, err, e[2].Addr())
 	require.NotErrorIs(t, err, fencelock.ErrHeld)
+	require.ErrorAs(t, err, new(lease.Delay), "a wait that ends would not name the cause")
 	require.NoError(t, l.driver.wait(within(t, generous)))
 
 	// The node returns when the engine undoes the waiter's first attempt.
@@ -88,18 +90,21 @@ func TestABallotWaitsForMoreVotesOnlyIfTheNodesAreApart(t *testing.T) {
 	far := vote{verdict: stale, counter: now + 3*day, now: now}
 	behind := vote{verdict: ahead, counter: now - 3*day, now: now - 3*day}
 	taken := vote{verdict: held, counter: now - 1, now: now}
+	var down, late vote
 	for what, c := range map[string]struct {
-		votes []vote // of which one is still to come
+		votes []vote
 		want  result
 	}{
-		"two nodes are apart":              {[]vote{near, far, {}}, undecided},
-		"one is behind, and one is down":   {[]vote{behind, {}, {}}, undecided},
-		"one is stale, and one is down":    {[]vote{near, {}, {}}, outdated},
-		"a majority is far ahead":          {[]vote{far, far, {}}, outdated},
-		"a majority is far behind":         {[]vote{behind, behind, {}}, outdated},
-		"a majority can do without a node": {[]vote{near, near, near, far, {}}, outdated},
-		"the lock is contended":            {[]vote{near, taken, {}}, outdated},
+		"two nodes are apart":              {[]vote{near, far, late}, undecided},
+		"a minority is apart":              {[]vote{near, far, down, down, late}, undecided},
+		"one is behind, and one is down":   {[]vote{behind, down, late}, undecided},
+		"one is stale, and one is down":    {[]vote{near, down, late}, outdated},
+		"a majority is far ahead":          {[]vote{far, far, late}, outdated},
+		"a majority is far behind":         {[]vote{behind, behind, late}, outdated},
+		"a majority can do without a node": {[]vote{near, near, near, far, late}, outdated},
+		"the lock is contended":            {[]vote{near, taken, late}, outdated},
 	} {
 		require.Equal(t, c.want, (&ballot{block{now, now}, c.votes}).result(1), what)
+		require.NotEqual(t, undecided, (&ballot{block{now, now}, c.votes}).result(0), what)
 	}
 }

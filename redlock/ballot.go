@@ -133,16 +133,22 @@ func (b *ballot) isExceedable(t fencelock.Token) bool {
 	return t < maxToken && accepting >= b.quorum()
 }
 
-// isApart reports whether the nodes that have answered cannot form a majority for any token,
-// because of the distance between their clocks or counters, and not because of a holder.
+// isApart reports whether too few of the nodes that have answered accept a common token, although
+// none of them reports a holder.
+//
+// While only a minority has answered, it is enough if those nodes agree. But after a vote of ahead,
+// the next proposal may be lower, and only a majority can show that this is of use.
 func (b *ballot) isApart() bool {
-	answers := b.count(func(v vote) bool { return v.verdict != silent })
-	if b.has(held) || answers < b.quorum() && !b.has(ahead) {
+	if b.has(held) {
 		return false
+	}
+	needed := b.quorum()
+	if !b.has(ahead) {
+		needed = min(needed, b.count(func(v vote) bool { return v.verdict != silent }))
 	}
 	return !slices.ContainsFunc(b.votes, func(candidate vote) bool {
 		t := candidate.greatest() + 1
-		return b.count(func(v vote) bool { return v.verdict != silent && v.mayAccept(t) }) >= b.quorum()
+		return b.count(func(v vote) bool { return v.verdict != silent && v.mayAccept(t) }) >= needed
 	})
 }
 
