@@ -53,6 +53,7 @@ func TestNodesThatAreDaysApartAreNotTakenForAHolder(t *testing.T) {
 			_, err := l.TryAcquire(within(t, generous), "x")
 			require.ErrorContains(t, err, "check the clocks")
 			require.NotErrorIs(t, err, fencelock.ErrHeld)
+			require.NotErrorAs(t, err, new(lease.Delay), "no node is missing, so waiting is of no use")
 			require.NoError(t, l.driver.wait(within(t, generous)))
 			require.Empty(t, e.residue())
 		})
@@ -70,6 +71,7 @@ func TestALockWaitsForTheOnlyNodeThatCouldCompleteAMajority(t *testing.T) {
 	require.NotErrorIs(t, err, fencelock.ErrHeld)
 	require.ErrorAs(t, err, new(lease.Delay), "a wait that ends would not name the cause")
 	require.NoError(t, l.driver.wait(within(t, generous)))
+	require.Less(t, e[:1].scriptCalls(), 4*maxProposals, "one round shows that the nodes are apart")
 
 	// The node returns when the engine undoes the waiter's first attempt.
 	nodes := clients(t, e.addrs()...)
@@ -82,6 +84,29 @@ func TestALockWaitsForTheOnlyNodeThatCouldCompleteAMajority(t *testing.T) {
 		return send()
 	}))
 	release(t, acquire(t, open(t, nodes), "x"))
+}
+
+// The late node answers when an ordinary attempt would have given up on it.
+func TestAnAttemptWaitsForALateNodeIfTheOthersAreApart(t *testing.T) {
+	t.Parallel()
+	e := startApart(t, 0, 3, 0)
+	nodes := clients(t, e.addrs()...)
+	nodes[2].AddHook(hook(func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+		if slices.ContainsFunc(cmds, isScript) {
+			time.Sleep(200 * time.Millisecond)
+		}
+		return send()
+	}))
+	l := open(t, nodes, NodeTimeout(time.Hour))
+	late := l.driver.nodes[2]
+	late.mu.Lock()
+	late.silentSince, late.lastEnd = time.Now().Add(-time.Hour), time.Now()
+	late.mu.Unlock()
+	require.True(t, late.isUnresponsive())
+
+	lock, err := l.TryAcquire(within(t, generous), "x")
+	require.NoError(t, err)
+	release(t, lock)
 }
 
 func TestABallotWaitsForMoreVotesOnlyIfTheNodesAreApart(t *testing.T) {

@@ -134,10 +134,10 @@ func (b *ballot) isExceedable(t fencelock.Token) bool {
 }
 
 // isApart reports whether too few of the nodes that have answered accept a common token, although
-// none of them reports a holder.
+// none of them has voted held.
 //
-// While only a minority has answered, it is enough if those nodes agree. But after a vote of ahead,
-// the next proposal may be lower, and only a majority can show that this is of use.
+// While only a minority has answered, it is enough if those nodes agree. A vote of ahead is the
+// exception: it may come from an outlier, which must not lower the next proposal on its own.
 func (b *ballot) isApart() bool {
 	if b.has(held) {
 		return false
