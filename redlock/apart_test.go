@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -40,6 +41,13 @@ func slowToAccept(nodes []redis.UniversalClient) []redis.UniversalClient {
 		}))
 	}
 	return nodes
+}
+
+// makeUnresponsive lets n count as silent for an hour, until it answers.
+func makeUnresponsive(n *node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.silentSince, n.lastEnd = time.Now().Add(-time.Hour), time.Now()
 }
 
 // A caller that gets ErrHeld skips its job, and nobody learns that the nodes need repair.
@@ -98,15 +106,38 @@ func TestAnAttemptWaitsForALateNodeIfTheOthersAreApart(t *testing.T) {
 		return send()
 	}))
 	l := open(t, nodes, NodeTimeout(time.Hour))
-	late := l.driver.nodes[2]
-	late.mu.Lock()
-	late.silentSince, late.lastEnd = time.Now().Add(-time.Hour), time.Now()
-	late.mu.Unlock()
-	require.True(t, late.isUnresponsive())
-
+	makeUnresponsive(l.driver.nodes[2])
 	lock, err := l.TryAcquire(within(t, generous), "x")
 	require.NoError(t, err)
 	release(t, lock)
+}
+
+func TestAnAttemptDoesNotWaitAgainForANodeThatHasFailedIt(t *testing.T) {
+	t.Parallel()
+	e := startApart(t, 0, 3, 0)
+	nodes := clients(t, e.addrs()...)
+	var failed atomic.Bool
+	nodes[2].AddHook(hook(func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+		if slices.ContainsFunc(cmds, isScript) {
+			if !failed.Swap(true) {
+				return context.DeadlineExceeded
+			}
+			<-t.Context().Done()
+		}
+		return send()
+	}))
+	l := open(t, nodes, NodeTimeout(time.Hour))
+	makeUnresponsive(l.driver.nodes[2])
+	_, err := l.TryAcquire(within(t, generous), "x")
+	require.ErrorIs(t, err, errApart)
+}
+
+// A node with an old counter accepts such a client's low proposal, but also a current one.
+func TestAClientWhoseClockIsBehindDoesNotSeeTheNodesAsApart(t *testing.T) {
+	now := clockNow()
+	low := now - 3*day
+	votes := []vote{{verdict: accepted, counter: low}, {verdict: stale, counter: now, now: now}, {}}
+	require.False(t, (&ballot{block{low, low}, votes}).isApart())
 }
 
 func TestABallotWaitsForMoreVotesOnlyIfTheNodesAreApart(t *testing.T) {

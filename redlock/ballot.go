@@ -1,6 +1,7 @@
 package redlock
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -146,9 +147,12 @@ func (b *ballot) isApart() bool {
 	if !b.has(ahead) {
 		needed = min(needed, b.count(func(v vote) bool { return v.verdict != silent }))
 	}
+	latest := slices.MaxFunc(b.votes, func(v, w vote) int { return cmp.Compare(v.now, w.now) }).now
 	return !slices.ContainsFunc(b.votes, func(candidate vote) bool {
-		t := candidate.greatest() + 1
-		return b.count(func(v vote) bool { return v.verdict != silent && v.mayAccept(t) }) >= needed
+		return needed <= b.count(func(v vote) bool {
+			v.now = cmp.Or(v.now, latest) // a node that accepts does not tell its clock
+			return v.verdict != silent && v.mayAccept(candidate.greatest()+1)
+		})
 	})
 }
 
