@@ -97,19 +97,29 @@ func TestALockWaitsForTheOnlyNodeThatCouldCompleteAMajority(t *testing.T) {
 // The late node answers when an ordinary attempt would have given up on it.
 func TestAnAttemptWaitsForALateNodeIfTheOthersAreApart(t *testing.T) {
 	t.Parallel()
-	e := startApart(t, 0, 3, 0)
-	nodes := clients(t, e.addrs()...)
-	nodes[2].AddHook(hook(func(_ context.Context, cmds []redis.Cmder, send func() error) error {
-		if slices.ContainsFunc(cmds, isScript) {
-			time.Sleep(200 * time.Millisecond)
-		}
-		return send()
-	}))
-	l := open(t, nodes, NodeTimeout(time.Hour))
-	makeUnresponsive(l.driver.nodes[2])
-	lock, err := l.TryAcquire(within(t, generous), "x")
-	require.NoError(t, err)
-	release(t, lock)
+	for name, step := range map[string]time.Duration{"counter": 0, "counter and clock": 72 * time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			e := startApart(t, 0, 3, 0)
+			e[1].StepClock(step)
+			var late atomic.Pointer[node]
+			nodes := slowToAccept(clients(t, e.addrs()...))
+			nodes[2].AddHook(hook(func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+				if slices.ContainsFunc(cmds, isScript) {
+					for range 100 { // each reply to an earlier call makes the node responsive again
+						makeUnresponsive(late.Load())
+						time.Sleep(time.Millisecond)
+					}
+				}
+				return send()
+			}))
+			l := open(t, nodes, NodeTimeout(time.Hour))
+			late.Store(l.driver.nodes[2])
+			lock, err := l.TryAcquire(within(t, generous), "x")
+			require.NoError(t, err)
+			release(t, lock)
+		})
+	}
 }
 
 func TestAnAttemptDoesNotWaitAgainForANodeThatHasFailedIt(t *testing.T) {
@@ -128,11 +138,12 @@ func TestAnAttemptDoesNotWaitAgainForANodeThatHasFailedIt(t *testing.T) {
 	}))
 	l := open(t, nodes, NodeTimeout(time.Hour))
 	makeUnresponsive(l.driver.nodes[2])
-	_, err := l.TryAcquire(within(t, generous), "x")
+	// With this MinToken, the first ballot shows the distance in any order of the replies.
+	_, err := l.TryAcquire(within(t, generous), "x", fencelock.MinToken(clockNow()+3*day))
 	require.ErrorIs(t, err, errApart)
 }
 
-// A node with an old counter accepts such a client's low proposal, but also a current one.
+// A node with an old counter accepts a proposal from days ago, but would also accept a current one.
 func TestAClientWhoseClockIsBehindDoesNotSeeTheNodesAsApart(t *testing.T) {
 	now := clockNow()
 	low := now - 3*day

@@ -25,6 +25,8 @@ type vote struct {
 	counter fencelock.Token // the last token that the node has accepted, 0 if it remembers none
 	isNew   bool            // accepted: the node may have remembered no token before
 
+	knownClock fencelock.Token // from any refusal of the node in this round, or 0
+
 	// Only with a refusal:
 	now    fencelock.Token // the node's clock
 	left   time.Duration   // for how long the lock is held there
@@ -150,7 +152,7 @@ func (b *ballot) isApart() bool {
 	latest := slices.MaxFunc(b.votes, func(v, w vote) int { return cmp.Compare(v.now, w.now) }).now
 	return !slices.ContainsFunc(b.votes, func(candidate vote) bool {
 		return needed <= b.count(func(v vote) bool {
-			v.now = cmp.Or(v.now, latest) // a node that accepts does not tell its clock
+			v.now = cmp.Or(v.now, v.knownClock, latest) // a node that accepts does not tell its clock
 			return v.verdict != silent && v.mayAccept(candidate.greatest()+1)
 		})
 	})
