@@ -132,7 +132,7 @@ func (b *ballot) highest(minimum fencelock.Token) (greatest fencelock.Token, ok 
 // isExceedable reports whether a majority may accept a token above t. Without this check, one node whose counter is out of
 // reach for the others could spoil the name.
 func (b *ballot) isExceedable(t fencelock.Token) bool {
-	accepting := b.count(func(v vote) bool { return v.mayAccept(t + 1) })
+	accepting := count(b.votes, func(v vote) bool { return v.mayAccept(t + 1) })
 	return t < maxToken && accepting >= b.quorum()
 }
 
@@ -147,11 +147,11 @@ func (b *ballot) isApart() bool {
 	}
 	needed := b.quorum()
 	if !b.has(ahead) {
-		needed = min(needed, b.count(func(v vote) bool { return v.verdict != silent }))
+		needed = min(needed, count(b.votes, func(v vote) bool { return v.verdict != silent }))
 	}
 	latest := slices.MaxFunc(b.votes, func(v, w vote) int { return cmp.Compare(v.now, w.now) }).now
 	return !slices.ContainsFunc(b.votes, func(candidate vote) bool {
-		return needed <= b.count(func(v vote) bool {
+		return needed <= count(b.votes, func(v vote) bool {
 			v.now = cmp.Or(v.now, v.knownClock, latest) // a node that accepts does not tell its clock
 			return v.verdict != silent && v.mayAccept(candidate.greatest()+1)
 		})
@@ -160,15 +160,6 @@ func (b *ballot) isApart() bool {
 
 func (b *ballot) has(kind verdict) bool {
 	return slices.ContainsFunc(b.votes, func(v vote) bool { return v.verdict == kind })
-}
-
-func (b *ballot) count(matches func(vote) bool) (n int) {
-	for _, v := range b.votes {
-		if matches(v) {
-			n++
-		}
-	}
-	return n
 }
 
 // hasForgetful reports whether a node has refused the block because it remembers no tokens. It accepts only single
