@@ -175,3 +175,7 @@ func TestABallotWaitsForMoreVotesOnlyIfTheNodesAreApart(t *testing.T) {
 		require.NotEqual(t, undecided, (&ballot{block{now, now}, c.votes}).result(0), what)
 	}
 }
+
+func TestTheErrorAsksForNoNodeIfAllHaveAnswered(t *testing.T) {
+	require.EqualError(t, new(driver).nodesApart(make([]error, 3)), errApart.Error())
+}
