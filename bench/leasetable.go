@@ -20,6 +20,10 @@ const (
 // leaseTable is the least that a lease in a table costs: one durable statement to acquire, and one
 // to release. It has no token, no renewal and no queue, and its waiters poll every millisecond.
 // It is the peer in cart, which has no safe lease.
+//
+// In cart, its release waits for the disk and ours does not, which favours us. The lease table in
+// pods is a tokenTable. On PostgreSQL, each of its refused polls locks the row and waits for the
+// disk, which can favour us, too.
 type leaseTable struct {
 	acquire, release string // their parameters are the name and the owner
 	exec             func(ctx context.Context, statement, name, owner string) (rows int64, err error)

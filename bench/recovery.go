@@ -19,6 +19,34 @@ import (
 // processor. The runs of the services therefore overlap, each with its own process, proxy and
 // names. They start several seconds apart, because two overloads of PostgreSQL at once can saturate
 // two cores.
+//
+// A round trip takes 40 ms, and the normal load uses 70 % of the capacity of four pooled
+// connections. So jobs with more round trips arrive at a lower rate, which the command prints. Each
+// Locker also holds one lock with a TTL of 30 s throughout.
+//
+// # The peers
+//
+// The peer is redislock for redis, redsync for redlock, the database's own lock for NewAdvisory and
+// WithTxLock, and a hand-written lease for the others. They do not all do the same work as we do:
+//
+//   - mysql.NewAdvisory runs at a third of its peer's rate, because it needs more round trips and
+//     can use only two of the four connections for its jobs' locks.
+//   - pg.NewAdvisory has an advantage over its peer: it locks outside the pool. The benchmark's
+//     server allows 400 connections. With PostgreSQL's default of 100, the spike uses them all up.
+//   - If a job gives up after it has sent its request for a lock, we send a release in case the
+//     server has granted it. The hand-written leases omit that release, so such a lock stays held
+//     until it expires.
+//
+// # Reading the figures
+//
+// Each figure comes from a single run. A recovery time can differ by a few seconds in another run,
+// and by over ten for pg.NewAdvisory and its peer. A brief, late dip below 90 % also gives a high
+// figure. The column "% ok after" tells such a dip from a lasting overload.
+//
+// The workload has no name that every job needs. We measured that case separately, for pg.NewLease
+// with 50 names per job, a pool of 20, a round trip of 2 ms, and evenly spaced arrivals at 70 % of
+// capacity. After a stall of 5 s, all jobs can fail for 15 s or longer, while a lease that polls
+// recovers. A limit of eight concurrent jobs cures that.
 const (
 	servicePool  = 4 // connections
 	serviceDelay = 40 * time.Millisecond

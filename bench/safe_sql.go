@@ -42,6 +42,8 @@ func (t tokenTable) Lock(ctx context.Context, name string) (func(context.Context
 func (t tokenTable) Close() error { return t.close() }
 
 // openPGTokenTable waits for the disk at the grant and not at the release, as pg.NewLease does.
+// Its job writes three rows, and a job with our lease and one WithFence writes four. So a saturated
+// server limits our ratio to about 0.75.
 func openPGTokenTable(addrs []string) (locker, error) {
 	const (
 		now  = `(date_part('epoch', now()) * 1e6::float8)::bigint`
