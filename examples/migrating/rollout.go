@@ -26,6 +26,9 @@ type oldLocker func(ctx context.Context, name string) (oldLock, error)
 //
 // name must be the whole key of the old lock, or the call does not exclude the old instances.
 //
+// The old lock can expire during the wait for the new one, so withBoth extends it after that wait.
+// If that fails, it releases both locks and starts again.
+//
 // The old lock is not renewed during the work. If your old code extends it, go on doing so.
 //
 // opts are for the new lock, such as Wait(0) if the old code makes one attempt. If the old code
