@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"net"
 	"time"
 
 	gozk "github.com/go-zookeeper/zk"
@@ -31,9 +32,17 @@ func (h *hostNames) Next() (name string, retryStart bool) {
 	return h.names[h.current], retryStart
 }
 
+// connect opens a connection for a fence or a token source. Pass net.DialTimeout, or your own
+// function for TLS.
+func connect(servers []string, dial gozk.Dialer) (*gozk.Conn, error) {
+	conn, _, err := gozk.Connect(servers, 10*time.Second,
+		gozk.WithHostProvider(&hostNames{}), gozk.WithDialer(dial))
+	return conn, err
+}
+
 // This client finds its servers again after their addresses have changed.
 func ExampleClient() {
-	conn, _, err := gozk.Connect(servers, 10*time.Second, gozk.WithHostProvider(&hostNames{}))
+	conn, err := connect(servers, net.DialTimeout)
 	if err != nil {
 		log.Fatal(err)
 	}

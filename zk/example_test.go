@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log"
 	"net"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -54,8 +56,34 @@ func TestExamplesReportARefusal(t *testing.T) {
 	}
 }
 
+func TestTheExamplesFollowAServerToANewAddress(t *testing.T) {
+	t.Parallel()
+	server := testserver.SharedZooKeeper(t)
+	former := testserver.NewProxy(t, server.Addr())
+	name := strings.Replace(former.Addr(), "127.0.0.1", "localhost", 1)
+	var record atomic.Pointer[string] // stands in for DNS, which only a dial of the name asks
+	record.Store(new(former.Addr()))
+	dial := func(network, addr string, limit time.Duration) (net.Conn, error) {
+		if addr == name {
+			addr = *record.Load()
+		}
+		return net.DialTimeout(network, addr, limit)
+	}
+	conn, err := connect([]string{name}, dial)
+	require.NoError(t, err)
+	defer conn.Close()
+	fence, err := zk.NewFence(conn)
+	require.NoError(t, err)
+	admits := func() bool { return fence.Admit(t.Context(), t.Name(), 1) == nil }
+	require.Eventually(t, admits, 30*time.Second, 20*time.Millisecond)
+
+	record.Store(new(server.Addr()))
+	former.Cut()
+	require.Eventually(t, admits, 30*time.Second, 20*time.Millisecond, "at the new address")
+}
+
 func ExampleNew() {
-	locker, err := zk.New(servers, fencelock.TTL(10*time.Second)) // their addresses, such as zk1:2181
+	locker, err := zk.New(servers, fencelock.TTL(40*time.Second)) // outlasts the loss of a leader
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -107,7 +135,7 @@ func ExampleFence() {
 		defer cancel()
 		_ = locker.Close(ctx) // what it cannot clean up expires
 	}()
-	conn, _, err := gozk.Connect(servers, 10*time.Second)
+	conn, err := connect(servers, net.DialTimeout) // from the example of Client
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -135,7 +163,7 @@ func ExampleFence() {
 }
 
 func ExampleNewTokens() {
-	conn, _, err := gozk.Connect(servers, 10*time.Second)
+	conn, err := connect(servers, net.DialTimeout) // from the example of Client
 	if err != nil {
 		log.Fatal(err)
 	}
