@@ -32,7 +32,7 @@ func Example() {
 	for _, addr := range servers {
 		nodes = append(nodes, redis.NewClient(&redis.Options{Addr: addr}))
 	}
-	locker, err := redlock.New(nodes, fencelock.TTL(10*time.Second))
+	locker, err := redlock.New(nodes) // for production, see docs/redlock.md#set-up-the-client
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -22,13 +22,17 @@ import (
 
 func TestMain(m *testing.M) { testserver.Main(m) }
 
+func openPool(t *testing.T, server *testserver.Postgres) *pgxpool.Pool {
+	pool, err := pgxpool.New(t.Context(), server.URL())
+	require.NoError(t, err)
+	t.Cleanup(pool.Close)
+	return pool
+}
+
 // openShop returns a database in which there is one mug to sell.
 func openShop(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 	server := testserver.SharedPostgres(t).NewDatabase(t)
-	work, locks, err := connect(t.Context(), server.URL())
-	require.NoError(t, err)
-	t.Cleanup(locks.Close)
-	t.Cleanup(work.Close)
+	work := openPool(t, server)
 	require.NoError(t, pg.Migrate(t.Context(), work))
 	server.Exec(`
 		CREATE TABLE stock (mugs int);
@@ -156,11 +160,8 @@ func TestWorkThatUsesUpThePoolLosesItsLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ctx := t.Context()
-			server, _ := openShop(t)
-			work, pool, err := connect(ctx, server.URL())
-			require.NoError(t, err)
-			defer pool.Close()
-			defer work.Close()
+			server, work := openShop(t)
+			pool := openPool(t, server)
 			ttl := time.Hour
 			if same {
 				pool, ttl = work, 2*time.Second

@@ -13,7 +13,6 @@ import (
 	mongolock "github.com/fencelock/fencelock/mongo"
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
-	"go.mongodb.org/mongo-driver/v2/mongo/options"
 )
 
 type invoice struct {
@@ -34,23 +33,21 @@ func addToInvoice(ctx context.Context, locker fencelock.Locker, invoices *mongo.
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	client, err := mongo.Connect(options.Client().ApplyURI(os.Getenv("MONGODB_URI")))
+	locker, work, locks, err := openMongoDB(os.Getenv("MONGODB_URI"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	db := client.Database("shop")
+	db := work.Database("shop")
 	if err = mongolock.Migrate(ctx, db.Collection("locks")); err != nil {
-		log.Fatal(err)
-	}
-	locker, err := mongolock.New(db.Collection("locks")) // create one, and share it
-	if err != nil {
 		log.Fatal(err)
 	}
 	err = addToInvoice(ctx, locker, db.Collection("invoices"), "2026-117", 100)
 
 	closing, stop := context.WithTimeout(context.Background(), 5*time.Second)
 	defer stop()
-	if err = errors.Join(err, locker.Close(closing), client.Disconnect(closing)); err != nil {
+	err = errors.Join(err, locker.Close(closing),
+		locks.Disconnect(closing), work.Disconnect(closing))
+	if err != nil {
 		log.Fatal(err)
 	}
 }

@@ -39,7 +39,8 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	pool, err := pgxpool.New(ctx, db.URL()+"&pool_max_conns=20&connect_timeout=5")
 	require.NoError(t, err)
 	defer pool.Close()
-	locker, err := newPostgresLocker(ctx, pool)
+	require.NoError(t, pg.Migrate(ctx, pool))
+	locker, err := pg.NewLease(pool)
 	require.NoError(t, err)
 	defer locker.Close(ctx)
 	db.Exec(invoices + ";" + carts + "; GRANT ALL ON invoices, carts TO fencelock; INSERT INTO invoices (id, total) VALUES (3, 0)")
@@ -169,9 +170,11 @@ func TestTheGrantsAndTheDSNOfTheMySQLPageSuffice(t *testing.T) {
 	}
 	defer server.Exec("DROP USER " + ours.DBName)
 
-	db, locker, err := openMySQL(rename.Replace(exampleDSN))
+	db, err := sql.Open("mysql", rename.Replace(exampleDSN))
 	require.NoError(t, err)
 	defer db.Close()
+	locker, err := mysql.NewLease(db)
+	require.NoError(t, err)
 	defer locker.Close(ctx)
 	require.NoError(t, addToCartMySQL(ctx, db, locker, 17, costs(100)))
 	require.Equal(t, []string{"100"}, server.Strings("SELECT total FROM carts"))

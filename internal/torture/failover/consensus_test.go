@@ -10,10 +10,7 @@ import (
 
 	gozk "github.com/go-zookeeper/zk"
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
@@ -29,27 +26,17 @@ func TestEtcd(t *testing.T) {
 		connect:     func() (fencelock.Locker, increment) { return onEtcd(t, cluster.Addrs()) },
 		host:        func() []server { return []server{cluster.Leader()} },
 		keepsCounts: true,
-		keptLocks:   clients,
+		ttl:         etcdTTL,
 	}.run(t)
 }
 
-// onEtcd has the settings of docs/consensus.md.
 func onEtcd(t *testing.T, members []string) (fencelock.Locker, increment) {
-	reconnect := grpc.ConnectParams{
-		Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second,
-	}
-	reconnect.Backoff.MaxDelay = 2 * time.Second
-	client, err := clientv3.New(clientv3.Config{
-		Endpoints: members, Logger: zap.NewNop(),
-		DialOptions:       []grpc.DialOption{grpc.WithConnectParams(reconnect)},
-		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
-	})
+	locker, client, err := openEtcd(members)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
+	testlock.Open(t, locker, err)
 	fence, err := etcd.NewFence(client)
 	require.NoError(t, err)
-	locker, err := etcd.New(client, fencelock.TTL(*ttl))
-	testlock.Open(t, locker, err)
 	return locker, func(ctx context.Context, token fencelock.Token) (n int, err error) {
 		resp, err := fence.Get(ctx, counter, token, counter)
 		if err != nil {
@@ -68,6 +55,7 @@ func TestZooKeeper(t *testing.T) {
 	setUp{
 		connect:     func() (fencelock.Locker, increment) { return onZK(t, servers.Addrs()) },
 		host:        func() []server { return []server{servers.Leader()} },
+		ttl:         zkTTL,
 		keepsCounts: true,
 	}.run(t)
 }
@@ -80,7 +68,7 @@ func onZK(t *testing.T, servers []string) (fencelock.Locker, increment) {
 	t.Cleanup(conn.Close)
 	fence, err := zk.NewFence(conn)
 	require.NoError(t, err)
-	locker, err := zk.New(servers, fencelock.TTL(*ttl))
+	locker, err := openZooKeeper(servers)
 	testlock.Open(t, locker, err)
 	return locker, func(ctx context.Context, token fencelock.Token) (int, error) {
 		if err := fence.Admit(ctx, counter, token); err != nil {

@@ -34,7 +34,7 @@ func TestMongoDB(t *testing.T) {
 	initiate := bson.M{"replSetInitiate": bson.M{"_id": "test", "members": config}}
 	require.NoError(t, admin.RunCommand(testlock.Bulk(t), initiate).Err())
 
-	uri := "mongodb://" + strings.Join(addrs, ",") + "/?replicaSet=test&connectTimeoutMS=5000"
+	uri := "mongodb://" + strings.Join(addrs, ",") + "/?replicaSet=test"
 	db := dialMongoDB(t, uri+"&serverSelectionTimeoutMS=120000").Database("shop")
 	require.NoError(t, mongolock.Migrate(testlock.Bulk(t), db.Collection("locks")))
 	setUp{
@@ -44,6 +44,7 @@ func TestMongoDB(t *testing.T) {
 			require.NoError(t, db.RunCommand(testlock.Long(t), bson.M{"hello": 1}).Decode(&hello))
 			return []server{members[hello.Primary]}
 		},
+		ttl:         mongoTTL,
 		keepsCounts: true,
 	}.run(t)
 }
@@ -56,8 +57,11 @@ func dialMongoDB(t *testing.T, uri string) *mongo.Client {
 }
 
 func onMongoDB(t *testing.T, uri string) (fencelock.Locker, increment) {
-	db := dialMongoDB(t, uri).Database("shop")
-	locker, err := mongolock.New(db.Collection("locks"), fencelock.TTL(*ttl))
+	locker, work, locks, err := openMongoDB(uri)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = work.Disconnect(testlock.Long(t)) })
+	t.Cleanup(func() { _ = locks.Disconnect(testlock.Long(t)) })
+	db := work.Database("shop")
 	testlock.Open(t, locker, err)
 	return locker, func(ctx context.Context, token fencelock.Token) (int, error) {
 		var v struct{ N int }

@@ -1,0 +1,29 @@
+//go:build linux && newest
+
+package failover
+
+import (
+	"testing"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+func TestRedisCluster(t *testing.T) {
+	inNamespace(t)
+	settings := append(testserver.DurableRedisSettings(t), "--cluster-node-timeout", "5000")
+	cluster := testserver.RedisCluster(t, settings...)
+	for _, primary := range cluster.Nodes {
+		cluster.AddReplica(primary)
+	}
+	setUp{
+		connect: func() (fencelock.Locker, increment) {
+			locker, client, err := openRedis(cluster.Addrs()...)
+			t.Cleanup(func() { _ = client.Close() })
+			return testlock.Open(t, locker, err), incrementInRedis(t, client)
+		},
+		host: func() []server { return []server{cluster.Node(tag)} },
+		ttl:  redisTTL,
+	}.run(t)
+}

@@ -1,0 +1,42 @@
+//go:build linux
+
+// docs/mysql.md quotes this file.
+
+package failover
+
+import (
+	"database/sql"
+	"time"
+
+	sqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/mysql"
+	"github.com/fencelock/fencelock/sqldial"
+)
+
+const mysqlTTL = 45 * time.Second // at least three times as long as your failover
+
+func openMySQL(config *sqldriver.Config) (l *mysql.Locker, work, locks *sql.DB, err error) {
+	config.DialFunc = sqldial.Dialer{}.DialContext // gives up on a vanished host
+	config.Timeout = 5 * time.Second               // for a dial; below a quarter of the TTL
+	config.RejectReadOnly = true                   // closes connections to a former primary
+	if config.Params == nil {
+		config.Params = map[string]string{}
+	}
+	config.Params["autocommit"] = "1" // if it changed, a lock could have two holders
+	connector, err := sqldriver.NewConnector(config)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	work = sql.OpenDB(connector)
+	work.SetMaxOpenConns(8) // as many as your work needs
+	work.SetMaxIdleConns(8)
+	// The Locker has its own pool, so that your work cannot starve its renewals.
+	locks = sql.OpenDB(connector)
+	locks.SetMaxOpenConns(4)
+	locks.SetMaxIdleConns(4)
+	locks.SetConnMaxIdleTime(mysqlTTL * 2 / 5) // idle connections can die silently
+	l, err = mysql.NewLease(locks, fencelock.TTL(mysqlTTL))
+	return l, work, locks, err
+}
