@@ -1,0 +1,19 @@
+package zk_test
+
+import (
+	"testing"
+
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+func TestADistantClientIsServedBesideABusyName(t *testing.T) {
+	t.Parallel()
+	s := testserver.SharedZooKeeper(t)
+	link := testserver.Link{Proxy: testserver.NewProxy(t, s.Addr())}
+	testlock.Distant{
+		Near:  func() testlock.Member { return open(t, one(s)) },
+		Far:   open(t, []string{link.Addr()}),
+		Delay: link.Delay,
+	}.Run(t)
+}
