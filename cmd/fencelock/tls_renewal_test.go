@@ -95,3 +95,31 @@ func TestAKeyFromANamedPipeIsReadOnlyOnce(t *testing.T) {
 	code, _, stderr := c.wait()
 	require.Zero(t, code, stderr)
 }
+
+func TestCertificatesAndKeysMayHaveAByteOrderMark(t *testing.T) {
+	t.Parallel()
+	for _, file := range []string{"ca.pem", "cert.pem", "key.pem"} {
+		t.Run(file, func(t *testing.T) {
+			dir := t.TempDir()
+			issue := func(before string) tls.Certificate {
+				issued := newCertificates(t, dir).Certificates[0]
+				text, err := os.ReadFile(filepath.Join(dir, file))
+				require.NoError(t, err)
+				require.NoError(t, os.WriteFile(filepath.Join(dir, file), append([]byte(before), text...), 0o600))
+				return issued
+			}
+			issue("\uFEFF")
+			a, err := parse(etcdsURL(nobody(t), dir))
+			require.NoError(t, err)
+			config, err := a.tls()
+			require.NoError(t, err)
+
+			renewed := issue("the first part of a bundle\n\uFEFF")
+			got, err := config.GetClientCertificate(&tls.CertificateRequestInfo{
+				Version: tls.VersionTLS13, SignatureSchemes: []tls.SignatureScheme{tls.ECDSAWithP256AndSHA256},
+			})
+			require.NoError(t, err)
+			require.Equal(t, renewed.Certificate, got.Certificate)
+		})
+	}
+}
