@@ -76,6 +76,24 @@ func TestATrialThatEndsInAnErrorKeepsTheFindingsOfTheSurvey(t *testing.T) {
 	})
 }
 
+func TestAFailedTrialGivesNoVerdictIfTheServerHasVanished(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var gone atomic.Bool
+		l := lockerThatTries(t, func(*driver, string) error {
+			gone.Store(true)
+			return errors.New("shutting down")
+		})
+		findings, err := l.engine.Check(t.Context(), lease.Checkup{Survey: func(context.Context) (checkup.Report, error) {
+			if gone.Load() {
+				return checkup.Report{}, io.EOF
+			}
+			return checkup.Report{}, nil
+		}})
+		require.ErrorIs(t, err, io.EOF)
+		require.Empty(t, findings)
+	})
+}
+
 // In each case, a second trial would pass.
 func TestTheTrialIsNotRepeatedAfterABrokenPromise(t *testing.T) {
 	for text, deleted := range map[string]string{"two holders": firstSlot + "/trial", "no longer held": firstSlot} {

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 
@@ -14,10 +15,13 @@ import (
 type inspected struct {
 	*server
 	status fencelock.Status
+	err    error // of Status
 	broken fencelock.Token
 }
 
-func (s *inspected) Status(context.Context, string) (fencelock.Status, error) { return s.status, nil }
+func (s *inspected) Status(context.Context, string) (fencelock.Status, error) {
+	return s.status, s.err
+}
 
 func (s *inspected) Break(_ context.Context, _ string, first fencelock.Token) error {
 	s.broken = first
@@ -44,4 +48,13 @@ func TestBreakMapsOnlyPassedTokensToThePresentLease(t *testing.T) {
 			require.Equal(t, c.want, s.broken, name)
 		})
 	}
+}
+
+// Without the status, Break would send a passed token, which ends nothing, and report a success.
+func TestBreakReturnsTheErrorOfItsStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &inspected{server: newServer(), err: io.EOF}
+		require.ErrorIs(t, newLocker(t, s).Break(t.Context(), "a", 101), io.EOF)
+		require.Zero(t, s.broken)
+	})
 }
