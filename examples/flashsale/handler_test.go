@@ -36,7 +36,7 @@ func TestEachOutcomeHasItsStatusAndOnlyAFailureIsLoggedAsOne(t *testing.T) {
 		log      string
 	}{
 		"sold out":      {ends(errSoldOut, nil), time.Hour, 410, `^$`},
-		"unknown sale":  {ends(errUnknownSale, nil), time.Hour, 503, `^$`},
+		"unknown sale":  {ends(errUnknownSale, nil), time.Hour, 503, `^.*7 does not exist\n$`},
 		"rejected":      {ends(nil, groupcommit.ErrRejected), time.Hour, 400, `^.*customer 1:.*\n$`},
 		"failed":        {ends(nil, errors.New("down")), time.Hour, 503, `^.*has failed: down\n$`},
 		"client leaves": {hangs, time.Millisecond, 503, `^$`},
