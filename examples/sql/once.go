@@ -3,6 +3,7 @@ package sql
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -20,6 +21,9 @@ func addItemOnce(
 ) error {
 	name := fmt.Sprint("carts/", cart)
 	return fencelock.WithLock(ctx, locker, name, func(ctx context.Context, token fencelock.Token) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute) // a hung job would keep the lock
+		defer cancel()
+
 		var total int64
 		var done bool
 		err := pg.WithFence(ctx, pool, name, token, func(tx pgx.Tx) error { // waits for a COMMIT that is on its way
