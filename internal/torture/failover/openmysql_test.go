@@ -24,7 +24,7 @@ func openMySQL(config *sqldriver.Config) (l *mysql.Locker, work, locks *sql.DB, 
 	if config.Params == nil {
 		config.Params = map[string]string{}
 	}
-	config.Params["autocommit"] = "1" // if it changed, a lock could have two holders
+	config.Params["autocommit"] = "1" // a change in a failover could give two holders
 	connector, err := sqldriver.NewConnector(config)
 	if err != nil {
 		return nil, nil, nil, err
