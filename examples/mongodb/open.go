@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
@@ -23,6 +24,7 @@ func openMongoDB(uri string) (locker *mongolock.Locker, work, locks *mongo.Clien
 	// Idle connections can die silently, so it closes them early.
 	own := options.Client().SetMaxConnIdleTime(mongoTTL * 2 / 5)
 	if locks, err = mongo.Connect(common, own); err != nil {
+		_ = work.Disconnect(context.Background())
 		return nil, nil, nil, err
 	}
 	collection := locks.Database("shop").Collection("locks")
