@@ -24,7 +24,7 @@ func openMySQL(config *sqldriver.Config) (l *mysql.Locker, work, locks *sql.DB, 
 	if config.Params == nil {
 		config.Params = map[string]string{}
 	}
-	config.Params["autocommit"] = "1" // a change in a failover could give two holders
+	config.Params["autocommit"] = "1" // a new server default could give two holders
 	connector, err := sqldriver.NewConnector(config)
 	if err != nil {
 		return nil, nil, nil, err

@@ -25,7 +25,7 @@ func openPostgres(ctx context.Context, url string) (
 	}
 	config.ConnConfig.DialFunc = sqldial.Dialer{}.DialContext // gives up on a vanished host
 	config.ConnConfig.ConnectTimeout = 5 * time.Second        // below a quarter of the TTL
-	config.MaxConns = 8                                       // adapt it; overrides the URL
+	config.MaxConns = 8                                       // overrides pool_max_conns
 	if work, err = pgxpool.NewWithConfig(ctx, config); err != nil {
 		return nil, nil, nil, err
 	}

@@ -20,7 +20,7 @@ func openRedis(addrs ...string) (*redis.Locker, goredis.UniversalClient, error) 
 		Addrs:           addrs,            // one server, or several nodes of a cluster
 		DialerRetries:   1,                // by default, a vanished host is dialled five times
 		ConnMaxIdleTime: redisTTL * 2 / 5, // idle connections can die silently
-		// Add your Password and TLSConfig. With a Dialer, go-redis would ignore TLSConfig.
+		// Add your Password and TLSConfig. Set no Dialer, or go-redis ignores TLSConfig.
 	})
 	locker, err := redis.New(client, fencelock.TTL(redisTTL))
 	return locker, client, err
