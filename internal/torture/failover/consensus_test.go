@@ -51,7 +51,8 @@ func onEtcd(t *testing.T, members []string) (fencelock.Locker, increment) {
 
 func TestZooKeeper(t *testing.T) {
 	inNamespace(t)
-	servers := testserver.ZooKeeperEnsemble(t, "tickTime=2000", "initLimit=10", "syncLimit=5")
+	servers := testserver.ZooKeeperEnsemble(t, "tickTime=2000", "initLimit=10", "syncLimit=5",
+		"maxSessionTimeout=60000")
 	setUp{
 		connect:     func() (fencelock.Locker, increment) { return onZK(t, servers.Addrs()) },
 		host:        func() []server { return []server{servers.Leader()} },

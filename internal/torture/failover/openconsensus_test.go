@@ -36,7 +36,8 @@ func openEtcd(members []string) (*etcd.Locker, *clientv3.Client, error) {
 	return locker, client, err
 }
 
-const zkTTL = 40 * time.Second // with less, a leader that hangs or vanishes costs held locks
+// A third of the TTL must outlast the loss of a leader, which can take 15 s.
+const zkTTL = time.Minute // needs maxSessionTimeout=60000 on each server
 
 func openZooKeeper(servers []string) (*zk.Locker, error) {
 	return zk.New(servers, fencelock.TTL(zkTTL)) // all their addresses, such as zk1:2181
