@@ -83,7 +83,7 @@ func TestTheExamplesFollowAServerToANewAddress(t *testing.T) {
 }
 
 func ExampleNew() {
-	locker, err := zk.New(servers, fencelock.TTL(40*time.Second)) // outlasts the loss of a leader
+	locker, err := zk.New(servers, fencelock.TTL(40*time.Second)) // the server's default maximum
 	if err != nil {
 		log.Fatal(err)
 	}
