@@ -121,6 +121,23 @@ func TestADialGivesUpOnAVanishedHost(t *testing.T) {
 	require.True(t, os.IsTimeout(err), err)
 }
 
+// It is not parallel, because the connections of other tests would count, too.
+func TestAfterAFailoverNoDialWaitsLongForTheVanishedHost(t *testing.T) {
+	slow(t)
+	former := listen(t, "tcp", "127.0.0.1:0")
+	vanish(t, former.(*net.TCPListener))
+	_, err := dial(t, former.Addr().String())
+	require.Error(t, err)
+	_, err = dial(t, listen(t, "tcp", "127.0.0.1:0").Addr().String())
+	require.NoError(t, err)
+	start := time.Now()
+	for range 6 { // the first may come before the connection counts as kept
+		_, err = dial(t, former.Addr().String())
+		require.True(t, os.IsTimeout(err), err)
+	}
+	require.Less(t, time.Since(start), 10*time.Second)
+}
+
 // nameOf returns a host name and port for listeners that have the same port. It replaces the
 // resolver of the process, so the test must not be parallel.
 func nameOf(t *testing.T, lookup time.Duration, listeners ...net.Listener) string {

@@ -22,13 +22,16 @@ SELECT own.* FROM unnest((SELECT $1::text::text[]), (SELECT $2::text::uuid[])) A
 WHERE (SELECT ` + Lazily + `)
 ON CONFLICT (key) DO UPDATE SET owner = NULL, expires_at = clock_timestamp(),
 	released = l.released[greatest(cardinality(l.released) - 30, 1):] || l.owner
-RETURNING encode(key, 'hex'), ` + notifyFirst
+RETURNING encode(key, 'hex'), ` + notifyFirst + `, ` + hasSynchronous
 
 // ReleaseAll implements lease.Batcher.
 func (l *Leases) ReleaseAll(ctx context.Context, rs []lease.Request, gs []lease.Grant, result func(int, error)) {
 	all := make([]release, len(rs))
 	for i, a := range attemptsOf(rs) {
-		all[i] = release{attempt: a, grant: gs[i], report: func(err error) { result(i, err) }}
+		all[i] = release{attempt: a, grant: gs[i], report: func(err error) {
+			l.noteRelease(a.Request, err)
+			result(i, err)
+		}}
 	}
 	ours, sent := l.releaseRound(ctx, all, answered)
 	if len(ours) > 2 {
@@ -130,7 +133,9 @@ func (t *leaseTable) releaseUnlocked(ctx context.Context, as []sqllease.Attempt)
 		keys := make(map[string]bool, len(as))
 		failure := c.Query(ctx, tables.SQL(releaseLeases), args, func(row Scanner) error {
 			var key string
-			bad := row.Scan(&key, new(*bool))
+			var synchronous bool
+			bad := row.Scan(&key, new(*bool), &synchronous)
+			t.synchronous.Store(synchronous)
 			keys[key] = true
 			return bad
 		})

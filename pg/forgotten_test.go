@@ -1,0 +1,77 @@
+package pg_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// A release does not wait even for a synchronous standby, so the standby can still have the lease.
+func TestALockerRepeatsAReleaseThatAFailoverHasLost(t *testing.T) {
+	t.Parallel()
+	pair := testserver.PostgresPair(t)
+	migrate(t, pair.Primary)
+	pair.Primary.Exec("ALTER SYSTEM SET synchronous_standby_names = '*'")
+	pair.Primary.Exec("SELECT pg_reload_conf()")
+	testlock.Eventually(t, func() bool {
+		return len(pair.Primary.Strings("SELECT FROM pg_stat_replication WHERE sync_state = 'sync'")) == 1
+	}, "the standby is synchronous")
+	p := testserver.NewProxy(t, pair.Primary.Addr())
+	l := open(t, connect(t, pair.Primary.Via(p.Addr())), fencelock.TTL(time.Hour))
+	cycle(t, l, "held")
+	acquire(t, l, "held")
+	cycle(t, l, "taken")
+	acquire(t, open(t, connect(t, pair.Primary.Via(p.Addr())), fencelock.TTL(time.Hour)), "taken")
+	kept, err := l.Acquire(long(t), "kept", fencelock.MinHold(time.Hour))
+	require.NoError(t, err)
+	release(t, kept)
+	tried, awaited := acquire(t, l, "tried"), acquire(t, l, "awaited")
+	cart := []string{"a", "b", "c"}
+	require.NoError(t, fencelock.WithLocks(long(t), l, cart, func(context.Context, []fencelock.Token) error {
+		pair.WaitSynced()
+		pair.Link.Cut()
+		return nil
+	}))
+	release(t, tried)
+	release(t, awaited)
+	p.Retarget(pair.Standby.Addr())
+	_, err = l.Status(long(t), "tried")
+	require.NoError(t, err, "it only reads")
+	pair.Promote()
+	require.Len(t, pair.Standby.Strings("SELECT FROM fencelock_locks WHERE owner IS NOT NULL"), 8)
+
+	again, err := l.TryAcquire(long(t), "tried")
+	require.NoError(t, err)
+	require.Greater(t, again.Token(), tried.Token())
+	require.Greater(t, cycle(t, l, "awaited"), awaited.Token())
+	require.NoError(t, fencelock.WithLocks(long(t), l, cart, func(context.Context, []fencelock.Token) error { return nil }))
+	for _, name := range []string{"held", "taken", "kept"} {
+		status, err := l.Status(long(t), name)
+		require.NoError(t, err)
+		require.True(t, status.Held, name)
+	}
+}
+
+// The standby lacks the release, and also the next grant, whose holder is still at work.
+func TestALockerRepeatsNoReleaseAfterAnAsynchronousFailover(t *testing.T) {
+	t.Parallel()
+	pair := testserver.PostgresPair(t)
+	migrate(t, pair.Primary)
+	p := testserver.NewProxy(t, pair.Primary.Addr())
+	former := open(t, connect(t, pair.Primary.Via(p.Addr())), fencelock.TTL(time.Hour))
+	lock := acquire(t, former, "n")
+	pair.WaitSynced()
+	pair.Link.Cut()
+	release(t, lock)
+	acquire(t, open(t, connect(t, pair.Primary.Via(p.Addr())), fencelock.TTL(time.Hour)), "n")
+	pair.Promote()
+	p.Retarget(pair.Standby.Addr())
+	_, err := former.TryAcquire(long(t), "n")
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+}
