@@ -15,6 +15,10 @@ import (
 // maxRecheck outlasts one unanswered request of a clean-up, with the default TTL.
 const maxRecheck = 10 * time.Second
 
+// maxTry is just above the default TTL. With a longer TTL, one lost reply would use up --wait, while
+// its grant makes all other machines skip the job.
+const maxTry = 35 * time.Second
+
 // An attempt asks for the lock once.
 type attempt func(context.Context) (fencelock.Lock, error)
 

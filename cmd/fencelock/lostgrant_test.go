@@ -133,7 +133,7 @@ func runWithLostGrant(t *testing.T, url string) {
 		func(testserver.ProxyLink) testserver.Filter { return dropGrant })
 
 	c := fence(t, on(strings.Replace(url, a.hosts[0], link.Addr(), 1)), "run", "--name", name,
-		"--try", "--wait", "1m", "--min-hold", "10m", "--busy-code", "0", "--", "echo", "ran")
+		"--try", "--wait", "1m", "--ttl", "2m", "--min-hold", "10m", "--busy-code", "0", "--", "echo", "ran")
 	testlock.Eventually(t, granted.Load, "the server grants the lock")
 	link.Cut()
 	time.Sleep(outage)

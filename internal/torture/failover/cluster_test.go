@@ -3,6 +3,7 @@
 package failover
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/fencelock/fencelock"
@@ -24,6 +25,7 @@ func TestRedisCluster(t *testing.T) {
 			return testlock.Open(t, locker, err), incrementInRedis(t, client)
 		},
 		host: func() []server { return []server{cluster.Node(tag)} },
+		on:   "redis+cluster://" + strings.Join(cluster.Addrs(), ","),
 		ttl:  redisTTL,
 	}.run(t)
 }

@@ -5,6 +5,7 @@ package failover
 import (
 	"context"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,6 +26,7 @@ func TestEtcd(t *testing.T) {
 	setUp{
 		connect:     func() (fencelock.Locker, increment) { return onEtcd(t, cluster.Addrs()) },
 		host:        func() []server { return []server{cluster.Leader()} },
+		on:          "etcd://" + strings.Join(cluster.Addrs(), ","),
 		keepsCounts: true,
 		ttl:         etcdTTL,
 	}.run(t)
@@ -56,6 +58,7 @@ func TestZooKeeper(t *testing.T) {
 	setUp{
 		connect:     func() (fencelock.Locker, increment) { return onZK(t, servers.Addrs()) },
 		host:        func() []server { return []server{servers.Leader()} },
+		on:          "zk://" + strings.Join(servers.Addrs(), ",") + " --ttl 1m",
 		ttl:         zkTTL,
 		keepsCounts: true,
 	}.run(t)

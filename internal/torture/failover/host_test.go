@@ -33,6 +33,8 @@ func vanish(t *testing.T, host []server) (restart func()) {
 	for _, s := range host {
 		s.Pause() // so that it opens no further socket
 		rules += dropRules(t, s.PID())
+		_, port, _ := net.SplitHostPort(s.Addr()) // replies through name have another source
+		rules += "meta l4proto tcp ct status dnat ct reply proto-src " + port + " drop\n"
 	}
 	// A drop in the output hook would be reported to the sender.
 	const chain = "%s {\nchain input {\ntype filter hook input priority 0\n%s}\n}"
@@ -68,4 +70,13 @@ func dropRules(t *testing.T, pid int) (rules string) {
 		}
 	}
 	return rules
+}
+
+// name stands for a DNS name. New connections follow pointName, and old ones stay with their server.
+const name = "127.0.0.2"
+
+func pointName(t *testing.T, s server) {
+	const table = "table ip name\nflush table ip name\ntable ip name {\nchain output {\n" +
+		"type nat hook output priority -100\nip daddr %s meta l4proto tcp dnat to %s\n}\n}"
+	require.NoError(t, nft(fmt.Sprintf(table, name, s.Addr())))
 }
