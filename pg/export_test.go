@@ -3,6 +3,8 @@ package pg
 import (
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/fencelock/fencelock/internal/pgstore"
 )
 
@@ -18,3 +20,6 @@ func SetAdmitWait(d time.Duration) (undo func()) {
 	pgstore.AdmitWait = d
 	return func() { pgstore.AdmitWait = before }
 }
+
+// OwnPool returns the pool that OpenLease has opened.
+func OwnPool(l *Locker) *pgxpool.Pool { return l.own }

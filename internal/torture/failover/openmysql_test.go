@@ -17,7 +17,7 @@ import (
 
 const mysqlTTL = 45 * time.Second // at least three times as long as your failover
 
-func openMySQL(config *sqldriver.Config) (l *mysql.Locker, work, locks *sql.DB, err error) {
+func openMySQL(config *sqldriver.Config) (*mysql.Locker, *sql.DB, error) {
 	config.DialFunc = sqldial.Dialer{}.DialContext // gives up on a vanished host
 	config.Timeout = 5 * time.Second               // for a dial; below a quarter of the TTL
 	config.RejectReadOnly = true                   // closes connections to a former primary
@@ -27,16 +27,15 @@ func openMySQL(config *sqldriver.Config) (l *mysql.Locker, work, locks *sql.DB, 
 	config.Params["autocommit"] = "1" // a new server default could give two holders
 	connector, err := sqldriver.NewConnector(config)
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
-	work = sql.OpenDB(connector)
+	// The Locker gets its own pool, so that your work cannot starve its renewals.
+	locker, err := mysql.OpenLease(connector, fencelock.TTL(mysqlTTL))
+	if err != nil {
+		return nil, nil, err
+	}
+	work := sql.OpenDB(connector)
 	work.SetMaxOpenConns(8) // as many as your work needs
 	work.SetMaxIdleConns(8)
-	// The Locker has its own pool, so that your work cannot starve its renewals.
-	locks = sql.OpenDB(connector)
-	locks.SetMaxOpenConns(4)
-	locks.SetMaxIdleConns(4)
-	locks.SetConnMaxIdleTime(mysqlTTL * 2 / 5) // idle connections can die silently
-	l, err = mysql.NewLease(locks, fencelock.TTL(mysqlTTL))
-	return l, work, locks, err
+	return locker, work, nil
 }

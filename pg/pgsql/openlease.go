@@ -1,0 +1,44 @@
+package pgsql
+
+import (
+	"database/sql/driver"
+	"errors"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// OpenLease is [NewLease] with a pool of its own, so that your queries cannot starve its renewals.
+// Use it in production. [Locker.Close] closes that pool, so Status, List and Break fail afterwards.
+// It does not close the connector.
+//
+//	connector := stdlib.GetConnector(*config) // config is from pgx.ParseConfig
+//	db := sql.OpenDB(connector)
+//	locker, err := pgsql.OpenLease(connector, fencelock.TTL(45*time.Second))
+//
+// The pool opens at most four connections, and closes them once they have been idle for two fifths
+// of the TTL in opts. Renewals share them with the Locker's other requests. So give NewLease a larger
+// pool instead if a process takes hundreds of locks a second, or if [WithTxLock] uses the same names.
+//
+// With lib/pq, use pq.NewConnector. Give the connector a connect timeout. Do not use
+// stdlib.GetPoolConnector, or the Locker takes four connections away from that pool.
+//
+// OpenLease sends nothing.
+func OpenLease(connector driver.Connector, opts ...fencelock.Option) (*Locker, error) {
+	_, set, err := options("pgsql.OpenLease", option.ForLocker, opts)
+	if err != nil {
+		return nil, err
+	}
+	if connector == nil {
+		return nil, errors.New("fencelock: pgsql.OpenLease: the connector is nil")
+	}
+	db := sqlkit.OpenOwnDB(connector, set.TTL)
+	l, err := NewLease(db, opts...)
+	if err != nil {
+		_ = db.Close()
+		return nil, err
+	}
+	l.own = db
+	return l, nil
+}
