@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -12,16 +13,20 @@ import (
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-// A release does not wait even for a synchronous standby, so the standby can still have the lease.
-func TestALockerRepeatsAReleaseThatAFailoverHasLost(t *testing.T) {
-	t.Parallel()
-	pair := testserver.PostgresPair(t)
-	migrate(t, pair.Primary)
+func makeSynchronous(t *testing.T, pair *testserver.PGPair) {
 	pair.Primary.Exec("ALTER SYSTEM SET synchronous_standby_names = '*'")
 	pair.Primary.Exec("SELECT pg_reload_conf()")
 	testlock.Eventually(t, func() bool {
 		return len(pair.Primary.Strings("SELECT FROM pg_stat_replication WHERE sync_state = 'sync'")) == 1
 	}, "the standby is synchronous")
+}
+
+// A release does not wait even for a synchronous standby, so the standby can still have the lease.
+func TestALockerRepeatsAReleaseThatAFailoverHasLost(t *testing.T) {
+	t.Parallel()
+	pair := testserver.PostgresPair(t)
+	migrate(t, pair.Primary)
+	makeSynchronous(t, pair)
 	p := testserver.NewProxy(t, pair.Primary.Addr())
 	l := open(t, connect(t, pair.Primary.Via(p.Addr())), fencelock.TTL(time.Hour))
 	cycle(t, l, "held")
@@ -61,17 +66,42 @@ func TestALockerRepeatsAReleaseThatAFailoverHasLost(t *testing.T) {
 // The standby lacks the release, and also the next grant, whose holder is still at work.
 func TestALockerRepeatsNoReleaseAfterAnAsynchronousFailover(t *testing.T) {
 	t.Parallel()
-	pair := testserver.PostgresPair(t)
-	migrate(t, pair.Primary)
+	t.Run("no synchronous standby", func(t *testing.T) {
+		t.Parallel()
+		pair := testserver.PostgresPair(t)
+		migrate(t, pair.Primary)
+		loseAReleaseAndTheNextGrant(t, pair, "on")
+	})
+	t.Run("commits do not wait for it", func(t *testing.T) {
+		t.Parallel()
+		pair := testserver.PostgresPair(t)
+		migrate(t, pair.Primary)
+		makeSynchronous(t, pair)
+		loseAReleaseAndTheNextGrant(t, pair, "local")
+	})
+}
+
+func loseAReleaseAndTheNextGrant(t *testing.T, pair *testserver.PGPair, synchronousCommit string) {
 	p := testserver.NewProxy(t, pair.Primary.Addr())
-	former := open(t, connect(t, pair.Primary.Via(p.Addr())), fencelock.TTL(time.Hour))
-	lock := acquire(t, former, "n")
-	pair.WaitSynced()
-	pair.Link.Cut()
-	release(t, lock)
-	acquire(t, open(t, connect(t, pair.Primary.Via(p.Addr())), fencelock.TTL(time.Hour)), "n")
+	url := pair.Primary.Via(p.Addr()) + "&synchronous_commit=" + synchronousCommit
+	former := open(t, connect(t, url), fencelock.TTL(time.Hour))
+	next := open(t, connect(t, url), fencelock.TTL(time.Hour))
+	single := acquire(t, former, "n")
+	cart := []string{"a", "b", "c"}
+	require.NoError(t, fencelock.WithLocks(long(t), former, cart, func(context.Context, []fencelock.Token) error {
+		pair.WaitSynced()
+		pair.Link.Cut()
+		return nil
+	}))
+	release(t, single)
+	names := append([]string{"n"}, cart...)
+	for _, name := range names {
+		acquire(t, next, name)
+	}
 	pair.Promote()
 	p.Retarget(pair.Standby.Addr())
-	_, err := former.TryAcquire(long(t), "n")
-	require.ErrorIs(t, err, fencelock.ErrHeld)
+	for _, name := range names {
+		_, err := former.TryAcquire(long(t), name)
+		assert.ErrorIs(t, err, fencelock.ErrHeld, name)
+	}
 }

@@ -14,15 +14,14 @@ import (
 // inserts. Unlike an UPDATE with a join, it uses the index even if it was planned for a small table.
 //
 // $1 keys, $2 attempts
-const releaseLeases Statement = `
+const releaseLeases Statement = withLazyCommit + `
 INSERT INTO fencelock_locks AS l (key, name)
 SELECT own.* FROM unnest((SELECT $1::text::text[]), (SELECT $2::text::uuid[])) AS r (key, attempt), LATERAL (
 	SELECT key, name FROM fencelock_locks WHERE key = decode(r.key, 'hex') AND owner = r.attempt FOR NO KEY UPDATE SKIP LOCKED
 ) own
-WHERE (SELECT ` + Lazily + `)
 ON CONFLICT (key) DO UPDATE SET owner = NULL, expires_at = clock_timestamp(),
 	released = l.released[greatest(cardinality(l.released) - 30, 1):] || l.owner
-RETURNING encode(key, 'hex'), ` + notifyFirst + `, ` + hasSynchronous
+RETURNING encode(key, 'hex'), ` + notifyFirst + `, (SELECT synchronous FROM grants)`
 
 // ReleaseAll implements lease.Batcher.
 func (l *Leases) ReleaseAll(ctx context.Context, rs []lease.Request, gs []lease.Grant, result func(int, error)) {
