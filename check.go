@@ -6,33 +6,38 @@ import "context"
 type Checker interface {
 	Locker
 
-	// Check tries the locks out on the server, and looks at those settings of the server and the
-	// client that the Locker has the right to see. It changes no setting, and leaves the Locker's
-	// own locks alone. Run it once for each deployment, in a test or through the command
-	// "fencelock check". If a service calls it at start-up, give it a deadline, log the findings, and
-	// refuse to start only after a [LevelFailure].
+	// Check takes trial locks, and inspects those settings of the server and the client that the
+	// Locker may see. It changes no setting, and leaves the Locker's own locks alone. Run it once
+	// for each deployment, in a test or through the command "fencelock check":
 	//
-	// The trial acquires, renews and hands over a lock, and races eight attempts for it, or fewer on
-	// SQL servers. Its names begin with "fencelock-check/". It normally locks two of them, and up to
-	// 32 if checks overlap. Any number of processes may check at once. Whatever else a check writes
-	// also has such a name, except on S3, where it uses the folder "checks/". The trial reports no
-	// events to [Observe]. Its findings are:
+	//	findings, err := locker.Check(ctx)
+	//	for _, f := range findings {
+	//		log.Print(f)
+	//	}
+	//	if err != nil {
+	//		log.Print("the check is incomplete: ", err)
+	//	}
 	//
-	//   - trial is always there, unless Check returns an error. It is never ok if the trial was left
-	//     out, as on a server that is read-only, or because another finding says why it would fail.
+	// If a service calls it at start-up, give it a deadline, and refuse to start only after a
+	// [LevelFailure]. Each backend's Check adds its own findings to these:
+	//
+	//   - trial says whether a lock could be acquired, renewed, handed over and raced for. It is
+	//     always there, unless Check returns an error. It is never ok if the trial was skipped, as
+	//     on a read-only server, or because another finding says why it would fail.
 	//   - latency appears if a renewal takes more than a tenth of the TTL.
 	//   - wake-up appears if the server should wake waiters, but does not.
 	//
-	// Each backend's Check lists its other findings.
+	// A wrong set-up is a [Finding], not an error. An error means that the check is incomplete,
+	// because ctx has ended, the server cannot be reached, or the Locker is closed. Any findings
+	// beside it are valid, but do not show that the set-up is safe.
 	//
-	// What is wrong with the set-up is a [Finding], not an error. An error means that the check is
-	// incomplete, because ctx has ended, the server cannot be reached, or the Locker is closed. After a
-	// broken connection or a timeout, Check repeats the trial once. It returns an error if that happens
-	// again, or has cost the trial a lock. It never repeats a trial that has seen two holders, a token
-	// that did not rise, or a lost lock.
+	// After a broken connection or a timeout, Check repeats the trial once. It returns an error if
+	// that happens again, or has cost the trial a lock. It never repeats a trial that has seen two
+	// holders, a token that did not rise, or a lost lock.
 	//
-	// Beside an error, Check may return the findings that it has so far. Each of them is valid, but
-	// they do not show that the set-up is safe.
+	// The names that Check writes begin with "fencelock-check/", except in the folder "checks/" on
+	// S3. It normally locks two, and up to 32 if checks overlap. Any number of processes may check
+	// at once. The trial reports no events to [Observe].
 	Check(ctx context.Context) ([]Finding, error)
 }
 

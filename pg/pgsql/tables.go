@@ -17,8 +17,8 @@ import (
 // statement. You must give it for a lock that all tenants share, and if other code leaves a search_path
 // on the connections of the pool. Otherwise one name can have a holder in each schema.
 //
-// Schemas do not separate [TxLock]s, because advisory locks belong to the whole database.
-// fencelock.Prefix does.
+// Schemas do not separate [WithTxLock] or [TxLock], because advisory locks belong to the whole
+// database. fencelock.Prefix does.
 func Schema(name string) fencelock.Option { return pgstore.Schema(name) }
 
 // TablePrefix begins the names of the tables; the default is "fencelock_".

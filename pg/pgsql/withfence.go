@@ -20,44 +20,24 @@ import (
 // [docs/patterns.md#do-it-once]: https://github.com/fencelock/fencelock/blob/main/docs/patterns.md#do-it-once
 var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 
-// WithFence runs fn in a transaction, unless the fence has admitted a later holder of the lock. It
-// begins the transaction, admits token for name, calls fn and commits. If fn returns an error or
-// panics, it rolls back. Call it inside fencelock.WithLock, whose lock may be on any backend.
+// WithFence runs fn in a transaction, unless the fence has admitted a later holder of the lock.
+// Call it inside [fencelock.WithLock], whose lock may be on any backend:
 //
-// A commit does not prove that the lock is still held. The fence does not know the lock, so a
-// holder that has lost it can commit until a later holder is admitted.
+//	err := pgsql.WithFence(ctx, db, name, token, func(tx *sql.Tx) error {
+//		return addToInvoice(ctx, tx, id, amount)
+//	})
 //
-// If a later holder has been admitted, fn is not called and the error matches fencelock.ErrStale. An
-// error of fn is returned as it is, or wrapped if it comes from the [IdleTimeout]. Nothing has been
-// committed after an error, unless it matches [ErrCommitUnknown] or fn has committed tx itself.
-// WithFence never calls fn twice, not even after SQLSTATE 40001.
+// It has the same rules, errors and options as [github.com/fencelock/fencelock/pg.WithFence]. Above
+// all:
 //
-// If fn returns an error, the rollback also undoes the admission, and the previous holder can still
-// write. So if you act on the absence of a row, note it in a variable and return nil, not sql.ErrNoRows.
+//   - Use it for every transaction of the job, even one that only reads.
+//   - Inside fn, use only tx, and do not nest calls; see [WithFences]. Savepoints are fine.
+//   - If you act on the absence of a row, return nil, and not sql.ErrNoRows. A rollback also undoes
+//     the admission, so the previous holder could still write.
+//   - After [fencelock.ErrStale], fn was not called. After [ErrCommitUnknown], the transaction may
+//     have been committed.
 //
-// fn must write through tx, and must not commit it or roll it back; WithFence reports that as an
-// error. Savepoints are fine. Pgpool-II needs a setting to keep all reads of fn on the primary; see
-// [docs/postgres.md].
-//
-// The next holder has to wait for this transaction. So that a frozen process does not block it for
-// good, the server ends the transaction if it is idle for 10 seconds; see [IdleTimeout].
-//
-// A nested call is a second transaction, which commits by itself, so use [WithFences] for several
-// names.
-//
-// The transactions of one name run one at a time, so do not nest calls for the same name. Of the
-// concurrent calls with one name and token, two take a connection and the others wait in the
-// process. Whenever none has ended for 10 seconds, one more takes a connection. So the Locker still
-// needs a pool of its own if a transaction takes that long, if the pool has only two connections,
-// or if you fence many names, or the tables of many tenants, at once.
-//
-// Calls with one name and token for different tenants can take about half of the pool, or any
-// number of connections if the pool has no limit. To give each tenant two connections of its own
-// instead, pass the tenant's [Schema].
-//
-// The options are [Isolation], [Strict], [IdleTimeout], [Schema], [TablePrefix] and fencelock.Prefix.
-//
-// [docs/postgres.md]: https://github.com/fencelock/fencelock/blob/main/docs/postgres.md
+// The package comment has the limits.
 func WithFence(
 	ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(tx *sql.Tx) error, opts ...fencelock.Option,
 ) error {
@@ -100,7 +80,7 @@ const isolationKey option.Key = "pgsql.Isolation"
 // Isolation is the isolation level of [WithFence] or [WithTxLock]. The default is that of the
 // database, usually READ COMMITTED. Under a stricter level, WithFence fails with SQLSTATE 40001 if
 // it had to wait for the commit of the previous holder. Then call it again. WithTxLock starts again
-// by itself.
+// by itself, and can starve; see [github.com/fencelock/fencelock/pg.Isolation].
 func Isolation(level sql.IsolationLevel) fencelock.Option {
 	return func(s *option.Set) { s.Put(isolationKey, level) }
 }
