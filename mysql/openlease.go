@@ -2,7 +2,7 @@ package mysql
 
 import (
 	"database/sql/driver"
-	"errors"
+	"fmt"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/lease"
@@ -27,10 +27,10 @@ func OpenLease(connector driver.Connector, opts ...fencelock.Option) (*Locker, e
 	if err != nil {
 		return nil, err
 	}
-	if connector == nil {
-		return nil, errors.New("fencelock: mysql.OpenLease: the connector is nil")
+	db, err := sqlkit.OpenOwnDB(connector, set.TTL)
+	if err != nil {
+		return nil, fmt.Errorf("fencelock: mysql.OpenLease: %w", err)
 	}
-	db := sqlkit.OpenOwnDB(connector, set.TTL)
 	l, err := open("OpenLease", db, opts, newLeases)
 	if err != nil {
 		_ = db.Close()

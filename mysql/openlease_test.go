@@ -3,11 +3,15 @@ package mysql_test
 import (
 	"strings"
 	"testing"
+	"time"
 
+	driver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/internal/testsql"
+	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/mysql"
 )
 
@@ -23,4 +27,34 @@ func TestOpenLease(t *testing.T) {
 	require.ErrorContains(t, err, "mysql.OpenLease: the connector is nil")
 	_, err = open(s.Addr(), mysql.TablePrefix(strings.Repeat("x", 100))) // TestMain notices if this leaves a pool open
 	require.ErrorContains(t, err, "mysql.OpenLease: option TablePrefix")
+}
+
+func TestOpenLeaseConformance(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	b, server := backend(t, "lease", func(*driver.Config) {})
+	b = leasesAt(b, server)
+	b.TTL = 4 * time.Second // see leases
+	open := func(t testing.TB, dsn string, opts []fencelock.Option) locktest.Locker {
+		l, err := mysql.OpenLease(connector(t, dsn), opts...)
+		require.NoError(t, err)
+		return l
+	}
+	b.New = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+		return open(t, server.DSN(), opts)
+	}
+	b.Via = func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
+		p := testserver.NewProxy(t, server.Addr())
+		return open(t, server.Via(p.Addr()), opts), testserver.Link{Proxy: p}
+	}
+	b.Refused = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+		p := testserver.NewProxy(t, server.Addr())
+		p.Cut()
+		return open(t, server.Via(p.Addr()), opts)
+	}
+	b.Broken = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+		return open(t, server.DSN(), append(opts, mysql.TablePrefix("missing_")))
+	}
+	locktest.Run(t, b)
 }

@@ -1,12 +1,12 @@
 package pg
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
@@ -52,20 +52,43 @@ func OpenLease(config *pgxpool.Config, opts ...fencelock.Option) (*Locker, error
 // block the pool.
 const ownConnectTimeout = 5 * time.Second
 
+var errForeignConfig = errors.New("the config must come from pgxpool.ParseConfig, " +
+	"and not from a literal or a pool of New2")
+
 func openOwnPool(config *pgxpool.Config, ttl time.Duration) (*pgxpool.Pool, error) {
-	if !isParsed(config) {
-		return nil, errors.New("the config must come from pgxpool.ParseConfig, and not from a literal or a pool of New2")
+	if config == nil || !looksParsed(config.ConnConfig) {
+		return nil, errForeignConfig
 	}
 	config = config.Copy()
 	config.MaxConns, config.MinConns, config.MinIdleConns = sqlkit.OwnConnections, 0, 0
 	config.MaxConnIdleTime, config.HealthCheckPeriod = sqlkit.OwnIdleTime(ttl), time.Second
-	config.ConnConfig.ConnectTimeout = cmp.Or(config.ConnConfig.ConnectTimeout, ownConnectTimeout)
-	return pgxpool.NewWithConfig(context.Background(), config)
+	if config.ConnConfig.ConnectTimeout <= 0 {
+		config.ConnConfig.ConnectTimeout = ownConnectTimeout
+	}
+	if hook := config.AfterConnect; hook != nil {
+		// The connect timeout does not cover this hook, and pgxpool gives it no deadline.
+		config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
+			ctx, cancel := context.WithTimeout(ctx, sqlkit.OwnLoginLimit)
+			defer cancel()
+			return hook(ctx, conn)
+		}
+	}
+	return newPoolOrError(config)
 }
 
-// isParsed reports whether config comes from pgxpool.ParseConfig. pgx panics at any other. ParseConfig
-// always sets a DialFunc, and a literal around the result of pgx.ParseConfig has no ConnString.
-func isParsed(config *pgxpool.Config) bool {
-	return config != nil && config.ConnConfig != nil && config.ConnConfig.DialFunc != nil &&
-		config.ConnString() == config.ConnConfig.ConnString()
+// looksParsed reports whether config has the defaults that ParseConfig sets. At a literal, pgx would
+// panic during the first login, in a goroutine of the pool.
+func looksParsed(config *pgx.ConnConfig) bool {
+	return config != nil && config.BuildFrontend != nil && config.DefaultQueryExecMode != 0
+}
+
+// newPoolOrError recovers, because a panic is the only way in which pgxpool tells that a config does
+// not come from its ParseConfig.
+func newPoolOrError(config *pgxpool.Config) (pool *pgxpool.Pool, err error) {
+	defer func() {
+		if recover() != nil {
+			err = errForeignConfig
+		}
+	}()
+	return pgxpool.NewWithConfig(context.Background(), config)
 }

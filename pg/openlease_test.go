@@ -8,11 +8,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/internal/testsql"
+	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/pg"
 )
 
@@ -29,10 +32,47 @@ func TestOpenLease(t *testing.T) {
 	})
 }
 
+func TestOpenLeaseConformance(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	server := testserver.StartPostgres(t, "max_connections=400").KeepConnection(t)
+	migrate(t, server)
+	var commands atomic.Int64
+	open := func(t testing.TB, url string, opts []fencelock.Option) locktest.Locker {
+		config, err := pgxpool.ParseConfig(url)
+		require.NoError(t, err)
+		traced(&commands)(config)
+		l, err := pg.OpenLease(config, opts...)
+		require.NoError(t, err)
+		return l
+	}
+	b := suite(server, "lease", server.Addr(), server.URL())
+	b.Commands = func(testing.TB) int { return int(commands.Load()) }
+	b.New = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+		return open(t, server.URL(), opts)
+	}
+	b.Via = func(t testing.TB, opts ...fencelock.Option) (locktest.Locker, locktest.Link) {
+		p := testserver.NewProxy(t, server.Addr())
+		return open(t, server.Via(p.Addr()), opts), testserver.Link{Proxy: p}
+	}
+	b.Refused = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+		p := testserver.NewProxy(t, server.Addr())
+		p.Cut()
+		return open(t, server.Via(p.Addr()), opts)
+	}
+	b.Broken = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
+		return open(t, server.URL(), append(opts, pg.TablePrefix("missing_")))
+	}
+	locktest.Run(t, b)
+}
+
 func TestOpenLeaseAdjustsACopyOfTheConfig(t *testing.T) {
 	t.Parallel()
 	url := database(t).URL()
-	for given, want := range map[time.Duration]time.Duration{0: 5 * time.Second, time.Minute: time.Minute} {
+	for given, want := range map[time.Duration]time.Duration{
+		-1: 5 * time.Second, 0: 5 * time.Second, time.Minute: time.Minute,
+	} {
 		config, err := pgxpool.ParseConfig(url + "&pool_max_conns=20&pool_min_idle_conns=2")
 		require.NoError(t, err)
 		config.ConnConfig.ConnectTimeout = given
@@ -40,6 +80,11 @@ func TestOpenLeaseAdjustsACopyOfTheConfig(t *testing.T) {
 		config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 			hooked.Store(true)
 			c.ConnectTimeout = hang
+			return nil
+		}
+		config.AfterConnect = func(ctx context.Context, _ *pgx.Conn) error {
+			_, hasDeadline := ctx.Deadline()
+			assert.True(t, hasDeadline, "a hook that gets no answer would block the pool")
 			return nil
 		}
 		l, err := pg.OpenLease(config)
@@ -60,8 +105,18 @@ func TestOpenLeaseRefusesWrongArguments(t *testing.T) {
 	ofNew2, err := pgxpool.New2(t.Context(), url, pgxpool.Options{})
 	require.NoError(t, err)
 	defer ofNew2.Close()
+	fromEnvironment, err := pgx.ParseConfig("")
+	require.NoError(t, err)
+	around := func(literal pgx.ConnConfig) *pgxpool.Config {
+		c := config.Copy()
+		c.ConnConfig = &literal
+		return c
+	}
 	for _, wrong := range []*pgxpool.Config{
 		nil, {}, {ConnConfig: &pgx.ConnConfig{}}, {ConnConfig: config.ConnConfig}, ofNew2.Config(),
+		{ConnConfig: fromEnvironment},
+		around(pgx.ConnConfig{Config: config.ConnConfig.Config}),
+		around(pgx.ConnConfig{DefaultQueryExecMode: pgx.QueryExecModeExec}),
 	} {
 		_, err = pg.OpenLease(wrong)
 		require.ErrorContains(t, err, "pg.OpenLease: the config must come from pgxpool.ParseConfig")

@@ -4,41 +4,77 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
+	"reflect"
 	"time"
 )
 
 // OwnConnections is the size of the pool that OpenLease opens for its Locker.
 const OwnConnections = 4
 
-// ownLoginLimit leaves time to get past one silent host with a connect timeout of 10 s.
-const ownLoginLimit = 15 * time.Second
+// OwnLoginLimit limits a login of that pool which has no deadline. It leaves time to get past one
+// silent host with a connect timeout of 10 s.
+const OwnLoginLimit = 15 * time.Second
+
+// loginGrace is how long a driver gets to report its own error, which names the host.
+const loginGrace = 100 * time.Millisecond
 
 // OwnIdleTime is how long that pool keeps an idle connection, which can die silently. It is longer
 // than the pause between two renewals, so that they need no new connection.
 func OwnIdleTime(ttl time.Duration) time.Duration { return ttl / 5 * 2 }
 
 // OpenOwnDB opens the pool of OpenLease for database/sql.
-func OpenOwnDB(connector driver.Connector, ttl time.Duration) *sql.DB {
+func OpenOwnDB(connector driver.Connector, ttl time.Duration) (*sql.DB, error) {
+	if v := reflect.ValueOf(connector); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
+		return nil, errors.New("the connector is nil; pass the one that you give to sql.OpenDB")
+	}
 	db := sql.OpenDB(ownConnector{connector})
 	db.SetMaxOpenConns(OwnConnections)
 	db.SetMaxIdleConns(OwnConnections)
 	db.SetConnMaxIdleTime(OwnIdleTime(ttl))
-	return db
+	return db, nil
 }
 
 // ownConnector hides a Close method, which DB.Close would call although the user still needs it.
 type ownConnector struct{ driver.Connector }
 
-// Connect limits the logins that database/sql makes for waiting callers. They have no deadline, and
-// they run one after the other. So one that gets no answer can block the whole pool for good.
+// Connect limits each login, because one that gets no answer keeps its place in the pool. Those that
+// database/sql makes for waiting callers have no deadline, and run one after the other. So a single
+// one could block the whole pool for good.
+//
+// lib/pq ignores ctx once it has dialled. We abandon its login at the limit, and not as soon as ctx
+// ends, or every attempt during an outage would leave a socket behind.
 func (c ownConnector) Connect(ctx context.Context) (driver.Conn, error) {
-	if _, limited := ctx.Deadline(); !limited {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, ownLoginLimit)
-		defer cancel()
+	limit := OwnLoginLimit
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		limit = redialLimit
 	}
-	return c.Connector.Connect(ctx)
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	type login struct {
+		conn driver.Conn
+		err  error
+	}
+	result, abandoned := make(chan login), make(chan struct{})
+	go func() { // ends with the driver's login
+		conn, err := c.Connector.Connect(ctx)
+		select {
+		case result <- login{conn, err}:
+		case <-abandoned:
+			if err == nil {
+				_ = conn.Close()
+			}
+		}
+	}()
+	select {
+	case l := <-result:
+		return l.conn, l.err
+	case <-time.After(limit + loginGrace):
+		close(abandoned)
+		return nil, fmt.Errorf("the login got no answer within %v: %w", limit, context.DeadlineExceeded)
+	}
 }
 
 // CloseWithPool closes a Locker, and then its own pool. If ctx ends first, the pool stays open until

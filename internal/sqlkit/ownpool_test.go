@@ -2,7 +2,9 @@ package sqlkit
 
 import (
 	"context"
+	"database/sql"
 	"database/sql/driver"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,9 +33,42 @@ type idleConn struct{ driver.Conn }
 func (idleConnector) Connect(context.Context) (driver.Conn, error) { return idleConn{}, nil }
 func (idleConn) Close() error                                      { return nil }
 
+// deafConnector ignores its ctx, as lib/pq does. Its logins succeed once answer is closed.
+type deafConnector struct {
+	driver.Connector
+	answer         chan struct{}
+	logins, closed atomic.Int64
+}
+
+type deafConn struct {
+	driver.Conn
+	of *deafConnector
+}
+
+func (c *deafConnector) Connect(context.Context) (driver.Conn, error) {
+	c.logins.Add(1)
+	<-c.answer
+	return deafConn{of: c}, nil
+}
+
+func (c deafConn) Close() error { c.of.closed.Add(1); return nil }
+
+func openOwn(t *testing.T, connector driver.Connector) *sql.DB {
+	db, err := OpenOwnDB(connector, time.Hour)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+func TestAnOwnPoolRefusesANilConnector(t *testing.T) {
+	for _, connector := range []driver.Connector{nil, (*silentConnector)(nil)} {
+		_, err := OpenOwnDB(connector, time.Hour)
+		require.ErrorContains(t, err, "the connector is nil")
+	}
+}
+
 func TestAnOwnPoolKeepsAllItsConnections(t *testing.T) {
-	db := OpenOwnDB(idleConnector{}, time.Hour)
-	defer db.Close()
+	db := openOwn(t, idleConnector{})
 	require.Equal(t, OwnConnections, db.Stats().MaxOpenConnections)
 	func() {
 		for range OwnConnections {
@@ -47,23 +82,48 @@ func TestAnOwnPoolKeepsAllItsConnections(t *testing.T) {
 
 func TestAnOwnPoolLeavesItsConnectorOpen(t *testing.T) {
 	var c silentConnector
-	require.NoError(t, OpenOwnDB(&c, time.Minute).Close())
+	require.NoError(t, openOwn(t, &c).Close())
 	require.False(t, c.closed)
 }
 
-func TestAnOwnPoolLimitsOnlyALoginWithoutADeadline(t *testing.T) {
+func TestAnOwnPoolLimitsEachLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db := OpenOwnDB(&silentConnector{}, time.Minute)
-		defer db.Close()
+		db := openOwn(t, &silentConnector{})
 		fails := func(ctx context.Context) time.Duration {
 			began := time.Now()
 			require.ErrorIs(t, db.PingContext(ctx), context.DeadlineExceeded)
 			return time.Since(began)
 		}
-		require.Equal(t, ownLoginLimit, fails(t.Context()))
-		ctx, cancel := context.WithTimeout(t.Context(), redialLimit)
-		defer cancel()
-		require.Equal(t, redialLimit, fails(ctx))
+		require.Equal(t, OwnLoginLimit, fails(t.Context()))
+		for timeout, want := range map[time.Duration]time.Duration{
+			time.Second: time.Second, redialLimit: redialLimit, time.Hour: redialLimit,
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			require.Equal(t, want, fails(ctx))
+			cancel()
+		}
+	})
+}
+
+func TestAnOwnPoolAbandonsALoginThatIgnoresItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		connector := &deafConnector{answer: make(chan struct{})}
+		db := openOwn(t, connector)
+		for range 100 {
+			go func() {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				_ = db.PingContext(ctx)
+			}()
+			time.Sleep(100 * time.Millisecond)
+		}
+		require.EqualValues(t, OwnConnections, connector.logins.Load(), "logins do not pile up")
+
+		time.Sleep(redialLimit)
+		require.Zero(t, db.Stats().OpenConnections, "the pool has room again")
+		close(connector.answer)
+		synctest.Wait()
+		require.EqualValues(t, OwnConnections, connector.closed.Load(), "late connections are closed")
 	})
 }
 

@@ -51,6 +51,31 @@ func RunOpenLease(t *testing.T, addr string, open OpenLease) {
 		require.NoError(t, err)
 		awaitNoConnection(t, p)
 	})
+	t.Run("OutlivesLoginsWithoutAnAnswer", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("long: make test-long runs it")
+		}
+		l, p := via(t, time.Hour)
+		silent := testserver.NewProxy(t, addr)
+		silent.Freeze(testserver.Both)
+		p.RetargetNew(silent.Addr())
+		// More callers than connections, so that database/sql also logs in for waiting callers.
+		var burst sync.WaitGroup
+		for i := range 16 {
+			burst.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i+5)*100*time.Millisecond)
+				defer cancel()
+				_, err := l.Status(ctx, t.Name())
+				assert.Error(t, err)
+			})
+		}
+		burst.Wait()
+		p.RetargetNew(addr) // the logins so far never get an answer
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		_, err := l.Acquire(ctx, t.Name())
+		require.NoError(t, err)
+	})
 	t.Run("ReleasesAfterTheContextOfCloseHasEnded", func(t *testing.T) {
 		l, p := via(t, time.Hour)
 		testlock.Acquire(t, l, t.Name())

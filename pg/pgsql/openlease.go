@@ -2,7 +2,7 @@ package pgsql
 
 import (
 	"database/sql/driver"
-	"errors"
+	"fmt"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/option"
@@ -21,7 +21,8 @@ import (
 // of the TTL in opts. Renewals share them with the Locker's other requests. So give NewLease a larger
 // pool instead if a process takes hundreds of locks a second, or if [WithTxLock] uses the same names.
 //
-// With lib/pq, use pq.NewConnector. Give the connector a connect timeout. Do not use
+// Give the connector a connect timeout. Otherwise a login that gets no answer can block the pool for
+// 30 s, and lib/pq never closes its socket. With lib/pq, use pq.NewConnector. Do not use
 // stdlib.GetPoolConnector, or the Locker takes four connections away from that pool.
 //
 // OpenLease sends nothing.
@@ -30,10 +31,10 @@ func OpenLease(connector driver.Connector, opts ...fencelock.Option) (*Locker, e
 	if err != nil {
 		return nil, err
 	}
-	if connector == nil {
-		return nil, errors.New("fencelock: pgsql.OpenLease: the connector is nil")
+	db, err := sqlkit.OpenOwnDB(connector, set.TTL)
+	if err != nil {
+		return nil, fmt.Errorf("fencelock: pgsql.OpenLease: %w", err)
 	}
-	db := sqlkit.OpenOwnDB(connector, set.TTL)
 	l, err := NewLease(db, opts...)
 	if err != nil {
 		_ = db.Close()

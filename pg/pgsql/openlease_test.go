@@ -1,37 +1,37 @@
 package pgsql_test
 
 import (
-	"database/sql"
+	sqldriver "database/sql/driver"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/internal/testsql"
+	"github.com/fencelock/fencelock/internal/testpg"
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
-func TestOpenLease(t *testing.T) {
-	s := testserver.EmptyPostgres(t)
-	db, err := sql.Open("pgx", s.URL())
-	require.NoError(t, err)
-	defer db.Close()
-	require.NoError(t, pgsql.Migrate(testlock.Long(t), db))
-	open := func(addr string, opts ...fencelock.Option) (testsql.Locker, error) {
-		config, parseErr := pgx.ParseConfig(s.Via(addr))
-		if parseErr != nil {
-			return nil, parseErr
-		}
-		return pgsql.OpenLease(stdlib.GetConnector(*config), opts...)
+func newConnector(url string) (sqldriver.Connector, error) {
+	config, err := pgx.ParseConfig(url)
+	if err != nil {
+		return nil, err
 	}
-	testsql.RunOpenLease(t, s.Addr(), open)
+	return stdlib.GetConnector(*config), nil
+}
 
-	_, err = pgsql.OpenLease(nil)
+func TestOpenLease(t *testing.T) {
+	t.Parallel()
+	testpg.RunOpenLease(t, newConnector)
+}
+
+func TestOpenLeaseConformance(t *testing.T) { driver.RunOpenLeaseConformance(t, newConnector) }
+
+func TestOpenLeaseRefusesWrongArguments(t *testing.T) {
+	_, err := pgsql.OpenLease(nil)
 	require.ErrorContains(t, err, "pgsql.OpenLease: the connector is nil")
-	_, err = open(s.Addr(), pgsql.Schema(""))
+	connector, err := newConnector("postgres://localhost/unused")
+	require.NoError(t, err)
+	_, err = pgsql.OpenLease(connector, pgsql.Schema(""))
 	require.ErrorContains(t, err, "pgsql.OpenLease: option Schema")
 }

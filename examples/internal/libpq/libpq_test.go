@@ -3,9 +3,10 @@
 package libpq
 
 import (
+	sqldriver "database/sql/driver"
 	"testing"
 
-	_ "github.com/lib/pq"
+	"github.com/lib/pq"
 
 	"github.com/fencelock/fencelock/internal/testpg"
 	"github.com/fencelock/fencelock/locktest"
@@ -16,3 +17,12 @@ var driver = testpg.Driver{Name: "postgres", Pooler: "&binary_parameters=yes", D
 func TestMain(m *testing.M) { driver.Main(m) }
 
 func TestLibPQ(t *testing.T) { driver.Run(t) }
+
+func newConnector(url string) (sqldriver.Connector, error) { return pq.NewConnector(url) }
+
+func TestOpenLease(t *testing.T) {
+	t.Parallel()
+	testpg.RunOpenLease(t, newConnector)
+}
+
+func TestOpenLeaseConformance(t *testing.T) { driver.RunOpenLeaseConformance(t, newConnector) }
