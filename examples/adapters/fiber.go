@@ -29,7 +29,8 @@ func newFiberLocker(locker fencelock.Locker) *fiberLocker {
 }
 
 func (l *fiberLocker) Lock(key string) error {
-	lock, err := l.locker.Acquire(context.Background(), key, fencelock.Wait(10*time.Second))
+	lock, err := l.locker.Acquire(context.Background(), key, fencelock.Wait(10*time.Second),
+		fencelock.TTL(10*time.Second)) // omit it for session locks, whose TTL is the Locker's
 	if err != nil {
 		return err
 	}
