@@ -7,12 +7,12 @@ import (
 	"weak"
 )
 
-// With several hosts, each new connection dials the vanished one first, up to three times. A holder
-// would do that under its lock, and then the next holder. So the process remembers silent addresses.
+// With several hosts, each new connection dials the vanished one first, up to three times. Each
+// holder in turn would do that under its lock. So the process remembers silent addresses.
 //
 // Silence alone does not shorten a dial, because the full time carries callers through a short
-// partition. Nor does an answer from another address, which may be a standby that the driver rejects.
-// The driver must have kept a connection to another address.
+// partition. Nor does an answer from another address, which may be a standby that the driver
+// rejects. The driver must have kept a connection to another address.
 
 const (
 	shortLimit = 100 * time.Millisecond
@@ -21,7 +21,7 @@ const (
 
 var silent silentAddresses
 
-// silentAddresses has the addresses whose last dial has had no answer. It is safe for concurrent use.
+// silentAddresses has the addresses whose last dial had no answer. It is safe for concurrent use.
 type silentAddresses struct {
 	mu  sync.Mutex
 	all map[string]silence
