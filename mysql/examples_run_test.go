@@ -22,6 +22,7 @@ func TestExamples(t *testing.T) {
 	db.Exec("INSERT INTO invoices VALUES (7, 100, 0)")
 	db.Exec("CREATE TABLE documents (id int PRIMARY KEY, title text, fence_token bigint NOT NULL DEFAULT 0)")
 
+	require.Regexp(t, `^working with token \d+\n$`, testlock.Printed(t, ExampleOpenLease))
 	require.Regexp(t, `^working with token \d+\n$`, testlock.Printed(t, ExampleNewLease))
 	require.Regexp(t, `^working on job/\d\n$`, testlock.Printed(t, ExampleLocker_TryAny))
 	require.Regexp(t, `^\d+\n$`, testlock.Printed(t, ExampleNewTokens))
@@ -44,7 +45,7 @@ func TestExamples(t *testing.T) {
 	require.Equal(t, []string{"110"}, db.Strings("SELECT paid FROM invoices"))
 	db.Exec("UPDATE fencelock_fences SET claimed = claimed * 2")
 	require.Contains(t, testlock.Printed(t, ExampleNewFence), "later holder")
-	require.Contains(t, testlock.Printed(t, ExampleWithFence), "later holder")
+	require.Contains(t, testlock.Logged(ExampleWithFence), "is stale")
 
 	require.Equal(t, "there is no such document\n", testlock.Printed(t, ExampleStaleOrMissing))
 	db.Exec("INSERT INTO documents (id) VALUES (7)")
@@ -62,5 +63,6 @@ func TestExamples(t *testing.T) {
 	}
 	db.Exec("DELETE FROM fencelock_locks")
 	db.Exec("ALTER TABLE fencelock_locks ADD CONSTRAINT refuse_all CHECK (name = '')")
+	assert.Contains(t, testlock.Logged(ExampleOpenLease), "refuse_all")
 	assert.Contains(t, testlock.Logged(ExampleNewLease), "refuse_all")
 }

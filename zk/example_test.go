@@ -83,7 +83,8 @@ func TestTheExamplesFollowAServerToANewAddress(t *testing.T) {
 }
 
 func ExampleNew() {
-	locker, err := zk.New(servers, fencelock.TTL(40*time.Second)) // the server's default maximum
+	// This TTL applies to every job. It needs maxSessionTimeout=60000 on each server.
+	locker, err := zk.New(servers, fencelock.TTL(time.Minute))
 	if err != nil {
 		log.Fatal(err)
 	}
