@@ -141,18 +141,26 @@ func TestTermLetsARequestFinish(t *testing.T) {
 	require.Equal(t, []string{"7|a|1000"}, db.items())
 }
 
+// While only a query hangs, the lock is renewed, so nothing but the deadline ends the request.
 func TestTermEndsTheServiceWhileTheDatabaseHangs(t *testing.T) {
 	long(t, "waits for the deadline of a request")
-	db := newDatabase(t)
-	r := startReplica(t, db.URL())
-	db.blockItems(t)
-	answered := r.put()
-	db.awaitBlocked(t, "sum(price)")
-	db.Pause()
-	defer db.Resume()
-	r.terminate()
-	r.awaitExit()
-	require.Equal(t, http.StatusServiceUnavailable, <-answered)
+	for name, pause := range map[string]bool{"one query": false, "the whole server": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db := newDatabase(t)
+			r := startReplica(t, db.URL())
+			db.blockItems(t)
+			answered := r.put()
+			db.awaitBlocked(t, "sum(price)")
+			if pause {
+				db.Pause()
+				defer db.Resume()
+			}
+			r.terminate()
+			r.awaitExit()
+			require.Equal(t, http.StatusServiceUnavailable, <-answered)
+		})
+	}
 }
 
 func TestTermLetsAReportFinish(t *testing.T) {
