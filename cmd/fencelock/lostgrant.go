@@ -15,8 +15,8 @@ import (
 // maxRecheck outlasts one unanswered request of a clean-up, with the default TTL.
 const maxRecheck = 10 * time.Second
 
-// maxTry is just above the default TTL. With a longer TTL, one lost reply would use up --wait, while
-// its grant makes all other machines skip the job.
+// maxTry limits one attempt of --try, and is just above the default TTL. Otherwise, with a longer
+// TTL, one lost reply would use up --wait, while its grant makes all other machines skip the job.
 const maxTry = 35 * time.Second
 
 // An attempt asks for the lock once.

@@ -96,16 +96,41 @@ func TestAJobRunsAlthoughTheReplyToItsGrantWasLost(t *testing.T) {
 			for i := range 8 {
 				t.Run(fmt.Sprint(i), func(t *testing.T) {
 					t.Parallel()
-					runWithLostGrant(t, url)
+					runWithLostGrant(t, url, func(link *testserver.Proxy, heal func()) {
+						link.Cut()
+						time.Sleep(3 * time.Second)
+						heal()
+						link.Heal()
+					})
 				})
 			}
 		})
 	}
 }
 
+// The connection stays open, so only a time limit ends the attempt, and the TTL is beyond --wait.
+func TestAJobRunsAlthoughItsGrantIsNeverAnswered(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for an attempt to time out")
+	}
+	t.Parallel()
+	for _, kind := range []string{"postgres", "mysql"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			url := servers[kind](t)
+			code, _, stderr := fence(t, on(url), "migrate").wait()
+			require.Zero(t, code, stderr)
+			runWithLostGrant(t, url, func(_ *testserver.Proxy, heal func()) {
+				heal()
+				time.Sleep(maxTry) // longer than the patience of command.wait
+			})
+		})
+	}
+}
+
 // runWithLostGrant runs the crontab line of the help, with an outage that begins at the grant.
-func runWithLostGrant(t *testing.T, url string) {
-	const outage = 3 * time.Second
+// Replies are dropped until outage calls heal.
+func runWithLostGrant(t *testing.T, url string, outage func(link *testserver.Proxy, heal func())) {
 	a, err := parse(url)
 	require.NoError(t, err)
 	direct, err := open(url, &output{quiet: true})
@@ -135,10 +160,7 @@ func runWithLostGrant(t *testing.T, url string) {
 	c := fence(t, on(strings.Replace(url, a.hosts[0], link.Addr(), 1)), "run", "--name", name,
 		"--try", "--wait", "1m", "--ttl", "2m", "--min-hold", "10m", "--busy-code", "0", "--", "echo", "ran")
 	testlock.Eventually(t, granted.Load, "the server grants the lock")
-	link.Cut()
-	time.Sleep(outage)
-	healed.Store(true)
-	link.Heal()
+	outage(link, func() { healed.Store(true) })
 	code, stdout, stderr := c.wait()
 	require.Zero(t, code, stderr)
 	require.Equal(t, "ran\n", stdout, stderr)
