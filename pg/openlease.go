@@ -25,8 +25,9 @@ import (
 // timeout, the copy gets one of 5 s. The pool opens at most four connections, and closes them once
 // they have been idle for two fifths of the TTL in opts. The Locker opens a fifth while somebody waits.
 //
-// Renewals share the four with the Locker's other requests. So give NewLease a larger pool instead if
-// a process takes hundreds of locks a second, or if [WithTxLock] uses the same names.
+// Four are enough for thousands of free locks a second, because callers share statements. Give
+// NewLease a larger pool instead if hundreds of callers find their names held, if [WithTxLock] uses
+// the same names, or if config has PrepareConn or BeforeAcquire. Otherwise renewals can be late.
 //
 // OpenLease sends nothing. config must come from pgxpool.ParseConfig, or from the Config method of
 // a pool that pgxpool.New or NewWithConfig has made. That of a pool of New2 is refused.

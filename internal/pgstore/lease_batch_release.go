@@ -127,17 +127,9 @@ func (l *Leases) finish(ctx context.Context, r release, v verdict, sent outcome)
 // releaseUnlocked runs releaseLeases, and returns the keys that it is known to have freed. It returns
 // no error, because its callers go on with the other keys in any case.
 func (t *leaseTable) releaseUnlocked(ctx context.Context, as []sqllease.Attempt) (freed map[string]bool, _ outcome) {
-	args := []any{List(as, keyOf), List(as, attemptOf)}
 	unknown, err := t.do(ctx, as[0].Scope, func(c Conn, tables *Tables) error {
 		keys := make(map[string]bool, len(as))
-		failure := c.Query(ctx, tables.SQL(releaseLeases), args, func(row Scanner) error {
-			var key string
-			var synchronous bool
-			bad := row.Scan(&key, new(*bool), &synchronous)
-			t.synchronous.Store(synchronous)
-			keys[key] = true
-			return bad
-		})
+		failure := t.sendReleases(ctx, c, tables, as, func(key string) { keys[key] = true })
 		if failure == nil {
 			freed = keys
 		}
@@ -153,6 +145,19 @@ func (t *leaseTable) releaseUnlocked(ctx context.Context, as []sqllease.Attempt)
 		return freed, interrupted
 	}
 	return freed, answered
+}
+
+// sendReleases runs releaseLeases, and calls freed with each key that it returns.
+func (t *leaseTable) sendReleases(ctx context.Context, c Conn, tables *Tables, as []sqllease.Attempt, freed func(key string)) error {
+	args := []any{List(as, keyOf), List(as, attemptOf)}
+	return c.Query(ctx, tables.SQL(releaseLeases), args, func(row Scanner) error {
+		var key string
+		var synchronous bool
+		bad := row.Scan(&key, new(*bool), &synchronous)
+		t.synchronous.Store(synchronous)
+		freed(key)
+		return bad
+	})
 }
 
 // limit returns the ctx for one request.

@@ -31,21 +31,34 @@ WITH r AS MATERIALIZED (
 	SELECT decode(key, 'hex') AS key, lag(key) OVER (ORDER BY n) AS previous, attempt, label, ` + Clock + ` AS now
 	FROM unnest((SELECT $1::text::text[]), (SELECT $2::text::uuid[]), (SELECT $3::text::text[]))
 		WITH ORDINALITY AS r (key, attempt, label, n)
-	WHERE (SELECT ` + Durably + ` AND set_config('lock_timeout', '50ms', true) <> '')
+	WHERE ` + durablyWithShortWaits + `
 )
 INSERT INTO fencelock_locks AS l (key, name, token, lease_token, owner, ttl, expires_at, holder)
 SELECT key, label, now, now, attempt, $4::bigint, clock_timestamp() + $4::bigint * interval '1 microsecond', $6::text
-FROM r WHERE CASE WHEN previous IS NULL OR previous = current_setting('fencelock.taken', true) THEN coalesce(
-	(SELECT true FROM fencelock_locks l WHERE l.key = r.key AND ` + unclaimed + ` FOR NO KEY UPDATE SKIP LOCKED),
-	(SELECT false FROM fencelock_locks l WHERE l.key = r.key), true) END
-ON CONFLICT (key) DO UPDATE SET
-	token = greatest(l.token + 1, EXCLUDED.token), lease_token = greatest(l.token + 1, EXCLUDED.token - $5::bigint),
-	owner = EXCLUDED.owner, ttl = EXCLUDED.ttl, expires_at = EXCLUDED.expires_at, holder = EXCLUDED.holder
-WHERE ` + unclaimed + ` AND l.token < 9223372036854775806
-	AND EXCLUDED.owner <> ALL (l.cancelled) AND EXCLUDED.owner <> ALL (l.released)
+FROM r WHERE CASE WHEN previous IS NULL OR previous = current_setting('fencelock.taken', true) THEN
+	coalesce(` + lockIfUnclaimed + `, true) END
+ON CONFLICT (key) DO UPDATE SET lease_token = greatest(l.token + 1, EXCLUDED.token - $5::bigint), ` + grantIfUnclaimed + `
 RETURNING set_config('fencelock.taken', encode(key, 'hex'), true), lease_token, token`
 
-const unclaimed Statement = `(l.owner IS NULL OR l.expires_at <= clock_timestamp()) AND cardinality(l.queue) = 0`
+// The parts that takePrefix shares with takeUnclaimed.
+const (
+	durablyWithShortWaits Statement = `(SELECT ` + Durably + ` AND set_config('lock_timeout', '50ms', true) <> '')`
+
+	unclaimed Statement = `(l.owner IS NULL OR l.expires_at <= clock_timestamp()) AND cardinality(l.queue) = 0`
+
+	// lockIfUnclaimed has two arguments for coalesce. They give true if the row of r.key is now
+	// locked by us, false if it is claimed or locked by others, and NULL if there is no row.
+	lockIfUnclaimed Statement = `
+	(SELECT true FROM fencelock_locks l WHERE l.key = r.key AND ` + unclaimed + ` FOR NO KEY UPDATE SKIP LOCKED),
+	(SELECT false FROM fencelock_locks l WHERE l.key = r.key)`
+
+	// grantIfUnclaimed is the end of DO UPDATE SET.
+	grantIfUnclaimed Statement = `
+	token = greatest(l.token + 1, EXCLUDED.token),
+	owner = EXCLUDED.owner, ttl = EXCLUDED.ttl, expires_at = EXCLUDED.expires_at, holder = EXCLUDED.holder
+WHERE ` + unclaimed + ` AND l.token < 9223372036854775806
+	AND EXCLUDED.owner <> ALL (l.cancelled) AND EXCLUDED.owner <> ALL (l.released)`
+)
 
 var errNoPrefix = errors.New("the server has granted other names than the first ones")
 

@@ -18,8 +18,13 @@ import (
 //	locker, err := pgsql.OpenLease(connector, fencelock.TTL(45*time.Second))
 //
 // The pool opens at most four connections, and closes them once they have been idle for two fifths
-// of the TTL in opts. Renewals share them with the Locker's other requests. So give NewLease a larger
-// pool instead if a process takes hundreds of locks a second, or if [WithTxLock] uses the same names.
+// of the TTL in opts.
+//
+// With [Schema], concurrent callers share statements as in package pg, so four connections are
+// enough for thousands of free locks a second. The driver gets the ctx values of only one of those
+// callers. So use NewLease, which shares nothing, if a hook of the driver sets a role from the ctx.
+// Also give NewLease a larger pool if a process takes hundreds of locks a second without Schema, if
+// hundreds of callers find their names held, or if [WithTxLock] uses the same names.
 //
 // Give the connector a connect timeout. Otherwise a login that gets no answer can block the pool for
 // 30 s, and lib/pq never closes its socket. With lib/pq, use pq.NewConnector. Do not use
@@ -41,5 +46,8 @@ func OpenLease(connector driver.Connector, opts ...fencelock.Option) (*Locker, e
 		return nil, err
 	}
 	l.own = db
+	if !l.leases.HasScopes() {
+		l.leases.ShareStatements()
+	}
 	return l, nil
 }
