@@ -43,8 +43,6 @@ func init() {
 		contender{who: "redsync, retry 1 ms", kind: "redis", peer: true, sets: true, open: openRedsync(redsync.WithRetryDelay(time.Millisecond))},
 		contender{who: "rueidislock", kind: "redis", peer: true, open: openRueidislock, store: openRedisStore},
 		contender{who: prunableJob, kind: "redis", open: ourRedis(), store: openPrunableStore, onlyJobs: true},
-		contender{who: fencedJob, kind: "redis", together: openFencedJob, onlyJobs: true},
-		contender{who: plainJob, kind: "redis", floor: true, together: openPlainJob, onlyJobs: true},
 		contender{who: "fencelock/redlock-3", kind: "redlock-3", open: ourRedlock, store: openRedisStore},
 		contender{who: "redsync-3", kind: "redlock-3", peer: true, sets: true, open: openRedsync(), store: openRedisStore},
 		contender{who: "fencelock/redlock-5", kind: "redlock-5", open: ourRedlock},

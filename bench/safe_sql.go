@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
 )
@@ -45,6 +46,11 @@ func (t tokenTable) Close() error { return t.close() }
 // Its job writes three rows, and a job with our lease and one WithFence writes four. So a saturated
 // server limits our ratio to about 0.75.
 func openPGTokenTable(addrs []string) (locker, error) {
+	p, err := pool(addrs)
+	return pgTokenTable(p), err
+}
+
+func pgTokenTable(p *pgxpool.Pool) tokenTable {
 	const (
 		now  = `(date_part('epoch', now()) * 1e6::float8)::bigint`
 		take = `INSERT INTO token_leases AS l VALUES ($1, ` + now + `, ` + now + ` + 30000000)
@@ -53,7 +59,6 @@ func openPGTokenTable(addrs []string) (locker, error) {
 		release = `UPDATE token_leases SET expires = 0 WHERE name = $1 AND token = $2
 			AND set_config('synchronous_commit', 'off', true) = 'off'`
 	)
-	p, err := pool(addrs)
 	return tokenTable{
 		take: func(ctx context.Context, name string) (token int64, err error) {
 			if err = p.QueryRow(ctx, take, name).Scan(&token); errors.Is(err, pgx.ErrNoRows) {
@@ -66,7 +71,7 @@ func openPGTokenTable(addrs []string) (locker, error) {
 			return oneRow(tag.RowsAffected(), execErr)
 		},
 		close: pgxStore{p}.Close,
-	}, err
+	}
 }
 
 func openMySQLTokenTable(addrs []string) (locker, error) {

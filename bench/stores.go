@@ -110,7 +110,7 @@ const (
 
 // fillCounter returns the statement that inserts a row for each of the jobs that can overlap.
 func fillCounter() string {
-	rows := make([]string, maxJobs)
+	rows := make([]string, maxCallers)
 	for id := range rows {
 		rows[id] = fmt.Sprintf("(%d, 0, 0)", id)
 	}
