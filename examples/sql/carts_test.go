@@ -50,6 +50,13 @@ func memLocker(t *testing.T, server *mem.Server, ttl time.Duration) *mem.Locker 
 	return testlock.Open(t, locker, err)
 }
 
+// impatient overrides the Wait of a job.
+type impatient struct{ fencelock.Locker }
+
+func (l impatient) Acquire(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	return l.Locker.Acquire(ctx, name, append(opts, fencelock.Wait(0))...)
+}
+
 // The fence alone would keep the total right, too, but it would fail the jobs.
 func TestJobsOnOneCartWaitForEachOther(t *testing.T) {
 	t.Parallel()
@@ -57,8 +64,7 @@ func TestJobsOnOneCartWaitForEachOther(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, server := testlock.Long(t), mem.NewServer()
 			db, add := open(t)
-			impatient, err := mem.New(server, fencelock.Wait(0))
-			other := testlock.Open(t, impatient, err)
+			other := impatient{memLocker(t, server, time.Hour)}
 			require.NoError(t, add(ctx, memLocker(t, server, time.Hour), func(context.Context, int64) (int64, error) {
 				require.ErrorIs(t, add(ctx, other, costs(1)), fencelock.ErrHeld)
 				return 10, nil

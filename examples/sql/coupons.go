@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/pg"
 )
 
@@ -24,5 +26,5 @@ func grantCoupon(ctx context.Context, pool *pgxpool.Pool, customer int64) error 
 		}
 		_, err := tx.Exec(ctx, `INSERT INTO coupons (customer) VALUES ($1)`, customer)
 		return err // nil commits
-	})
+	}, fencelock.Wait(5*time.Second))
 }
