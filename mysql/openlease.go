@@ -21,7 +21,8 @@ import (
 // of the TTL in opts. Renewals share them with the Locker's other requests. So give NewLease a larger
 // pool instead if a process takes hundreds of locks a second, or if [WithTxLock] uses the same names.
 //
-// The connector comes from the driver's NewConnector. OpenLease sends nothing.
+// The connector comes from the driver's NewConnector. A login that gets no answer keeps one of the
+// four connections for up to 30 s. OpenLease sends nothing.
 func OpenLease(connector driver.Connector, opts ...fencelock.Option) (*Locker, error) {
 	set, err := lease.Options("mysql.OpenLease", option.ForLocker, opts, prefixKey)
 	if err != nil {

@@ -22,8 +22,9 @@ import (
 //	locker, err := pg.OpenLease(pool.Config(), fencelock.TTL(45*time.Second))
 //
 // The pool has a copy of config, with its hosts, dialer, hooks and tracer. If config has no connect
-// timeout, the copy gets one of 5 s. The pool opens at most four connections, and closes them once
-// they have been idle for two fifths of the TTL in opts. The Locker opens a fifth while somebody waits.
+// timeout, the copy gets one of 5 s. Each hook of a login gets 15 s. The pool opens at most four
+// connections, and closes them once they have been idle for two fifths of the TTL in opts. The
+// Locker opens a fifth while somebody waits.
 //
 // Four are enough for thousands of free locks a second, because callers share statements. Give
 // NewLease a larger pool instead if hundreds of callers find their names held, if [WithTxLock] uses
@@ -66,15 +67,22 @@ func openOwnPool(config *pgxpool.Config, ttl time.Duration) (*pgxpool.Pool, erro
 	if config.ConnConfig.ConnectTimeout <= 0 {
 		config.ConnConfig.ConnectTimeout = ownConnectTimeout
 	}
-	if hook := config.AfterConnect; hook != nil {
-		// The connect timeout does not cover this hook, and pgxpool gives it no deadline.
-		config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-			ctx, cancel := context.WithTimeout(ctx, sqlkit.OwnLoginLimit)
-			defer cancel()
-			return hook(ctx, conn)
-		}
-	}
+	config.BeforeConnect = withLoginLimit(config.BeforeConnect)
+	config.ConnConfig.AfterConnect = withLoginLimit(config.ConnConfig.AfterConnect)
+	config.AfterConnect = withLoginLimit(config.AfterConnect)
 	return newPoolOrError(config)
+}
+
+// withLoginLimit gives a deadline to a hook of a login, which the connect timeout does not cover.
+func withLoginLimit[T any](hook func(context.Context, T) error) func(context.Context, T) error {
+	if hook == nil {
+		return nil
+	}
+	return func(ctx context.Context, argument T) error {
+		ctx, cancel := context.WithTimeout(ctx, sqlkit.OwnLoginLimit)
+		defer cancel()
+		return hook(ctx, argument)
+	}
 }
 
 // looksParsed reports whether config has the defaults that ParseConfig sets. At a literal, pgx would

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -77,16 +78,18 @@ func TestOpenLeaseAdjustsACopyOfTheConfig(t *testing.T) {
 		require.NoError(t, err)
 		config.ConnConfig.ConnectTimeout = given
 		var hooked atomic.Bool
-		config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
-			hooked.Store(true)
-			c.ConnectTimeout = hang
-			return nil
-		}
-		config.AfterConnect = func(ctx context.Context, _ *pgx.Conn) error {
+		limited := func(ctx context.Context) error {
 			_, hasDeadline := ctx.Deadline()
 			assert.True(t, hasDeadline, "a hook that gets no answer would block the pool")
 			return nil
 		}
+		config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+			hooked.Store(true)
+			c.ConnectTimeout = hang
+			return limited(ctx)
+		}
+		config.ConnConfig.AfterConnect = func(ctx context.Context, _ *pgconn.PgConn) error { return limited(ctx) }
+		config.AfterConnect = func(ctx context.Context, _ *pgx.Conn) error { return limited(ctx) }
 		l, err := pg.OpenLease(config)
 		testlock.Cycle(t, testlock.Open(t, l, err), "n")
 		require.True(t, hooked.Load())
