@@ -173,14 +173,11 @@ func TestAPoolWithAHookSharesNoStatement(t *testing.T) {
 func TestAGroupReleasesOnlyTheLeasesOfItsMembers(t *testing.T) {
 	t.Parallel()
 	d, server := driven(t, twoConnections)
-	rs := append([]lease.Request{filler(), filler()}, requests("ours successor taken")...)
-	gs := tryPrefix(t, d, rs)
-	server.Exec("UPDATE fencelock_locks SET owner = " + otherUUID + " WHERE name = 'taken'")
-	former := request("successor", time.Minute) // comes first in the group
-	rs, gs = append([]lease.Request{rs[0], rs[1], former}, rs[2:]...), append([]lease.Grant{gs[0], gs[1], {}}, gs[2:]...)
-	want := []error{nil, nil, fencelock.ErrLost, nil, nil, fencelock.ErrLost}
+	rs := append([]lease.Request{filler(), filler()}, requests("ours ours later later taken")...)
+	want := []error{nil, nil, nil, fencelock.ErrLost, fencelock.ErrLost, nil, fencelock.ErrLost}
+	tryPrefix(t, d, []lease.Request{rs[0], rs[1], rs[2], rs[5], request("taken", time.Hour)})
 	inOneGroup(t, d, len(rs), func(ctx context.Context, i int) {
-		assert.ErrorIs(t, d.Release(ctx, rs[i], gs[i]), want[i], rs[i].Key)
+		assert.ErrorIs(t, d.Release(ctx, rs[i], lease.Grant{}), want[i], rs[i].Key)
 	})()
 	require.Equal(t, []string{"taken"}, server.Strings(leasedNames))
 	require.Equal(t, []string{"ours"}, server.Strings(changedInGroups))
