@@ -29,15 +29,16 @@ type Checker interface {
 	//
 	// A wrong set-up is a [Finding], not an error. An error means that the check is incomplete,
 	// because ctx has ended, the server cannot be reached, or the Locker is closed. Any findings
-	// beside it are valid, but do not show that the set-up is safe.
+	// returned with it are valid, but do not show that the set-up is safe.
 	//
 	// After a broken connection or a timeout, Check repeats the trial once. It returns an error if
-	// that happens again, or has cost the trial a lock. It never repeats a trial that has seen two
-	// holders, a token that did not rise, or a lost lock.
+	// that happens again, or has made the trial lose a lock. It never repeats a trial that has seen
+	// two holders, a token that did not rise, or a lost lock.
 	//
-	// The names that Check writes begin with "fencelock-check/", except in the folder "checks/" on
-	// S3. It normally locks two, and up to 32 if checks overlap. Any number of processes may check
-	// at once. The trial reports no events to [Observe].
+	// The names of the trial locks begin with "fencelock-check/". So does whatever else Check
+	// writes, except on S3, where that goes into the folder "checks/". The trial normally locks two
+	// names, and up to 32 if checks overlap. Any number of processes may check at once. The trial
+	// reports no events to [Observe].
 	Check(ctx context.Context) ([]Finding, error)
 }
 

@@ -80,7 +80,8 @@ const isolationKey option.Key = "pgsql.Isolation"
 // Isolation is the isolation level of [WithFence] or [WithTxLock]. The default is that of the
 // database, usually READ COMMITTED. Under a stricter level, WithFence fails with SQLSTATE 40001 if
 // it had to wait for the commit of the previous holder. Then call it again. WithTxLock starts again
-// by itself, and can starve; see [github.com/fencelock/fencelock/pg.Isolation].
+// by itself after each such commit, so it can starve on a busy name. If the lock protects all that
+// your function reads, pass sql.LevelReadCommitted.
 func Isolation(level sql.IsolationLevel) fencelock.Option {
 	return func(s *option.Set) { s.Put(isolationKey, level) }
 }
