@@ -36,15 +36,19 @@ func inOneGroup(t *testing.T, d *leases, n int, call func(ctx context.Context, i
 	require.NoError(t, err)
 	other, err := d.db.pool.Acquire(soon(t))
 	require.NoError(t, err)
+	releaseOther := sync.OnceFunc(other.Release)
 	var calls sync.WaitGroup
 	for i := range n {
 		waits := make(chan struct{})
 		ctx := watchedContext{soon(t), sync.OnceFunc(func() { close(waits) })}
-		calls.Go(func() { defer ctx.waits(); call(ctx, i) })
+		calls.Go(func() {
+			defer ctx.waits()
+			call(ctx, i)
+			releaseOther() // earlier, a second statement could make the group give up on a lock
+		})
 		<-waits
 	}
 	first.Release()
-	other.Release()
 	return calls.Wait
 }
 
@@ -181,4 +185,33 @@ func TestAGroupReleasesOnlyTheLeasesOfItsMembers(t *testing.T) {
 	})()
 	require.Equal(t, []string{"taken"}, server.Strings(leasedNames))
 	require.Equal(t, []string{"ours"}, server.Strings(changedInGroups))
+}
+
+func TestAGroupOfCleanUpsLeavesALockedRowToItsSingleStatement(t *testing.T) {
+	t.Parallel()
+	d, server := driven(t, twoConnections)
+	rs := append([]lease.Request{filler(), filler()}, requests("granted locked")...)
+	tryPrefix(t, d, rs[2:])
+	rs = append(rs, request("new", time.Hour))
+	unlock := uncommitted(t, server, "SELECT FROM fencelock_locks WHERE name = 'locked' FOR UPDATE")
+	wait := inOneGroup(t, d, len(rs), func(ctx context.Context, i int) { assert.NoError(t, d.Undo(ctx, rs[i])) })
+	require.Eventually(t, func() bool { return len(server.Strings(changedInGroups)) == 2 }, 20*time.Second, 25*time.Millisecond)
+	unlock()
+	wait()
+	require.Empty(t, server.Strings(leasedNames))
+	for _, result := range tryInGroup(t, d, rs[2:]...) {
+		require.ErrorIs(t, (<-result).err, fencelock.ErrLost, "a late copy")
+	}
+}
+
+func TestADurableCleanUpGoesAlone(t *testing.T) {
+	t.Parallel()
+	d, server := driven(t, twoConnections)
+	rs := append([]lease.Request{filler(), filler()}, requests("lazy durable")...)
+	inOneGroup(t, d, len(rs), func(ctx context.Context, i int) {
+		a := attemptOf(rs[i])
+		a.Durable = a.Key == "durable"
+		assert.NoError(t, d.Table().Cancel(ctx, a))
+	})()
+	require.Equal(t, []string{"lazy"}, server.Strings(changedInGroups))
 }

@@ -31,7 +31,7 @@ WITH r AS MATERIALIZED (
 	SELECT decode(key, 'hex') AS key, lag(key) OVER (ORDER BY n) AS previous, attempt, label, ` + Clock + ` AS now
 	FROM unnest((SELECT $1::text::text[]), (SELECT $2::text::uuid[]), (SELECT $3::text::text[]))
 		WITH ORDINALITY AS r (key, attempt, label, n)
-	WHERE ` + durablyWithShortWaits + `
+	WHERE (SELECT ` + Durably + ` AND ` + shortWaits + `)
 )
 INSERT INTO fencelock_locks AS l (key, name, token, lease_token, owner, ttl, expires_at, holder)
 SELECT key, label, now, now, attempt, $4::bigint, clock_timestamp() + $4::bigint * interval '1 microsecond', $6::text
@@ -42,7 +42,8 @@ RETURNING set_config('fencelock.taken', encode(key, 'hex'), true), lease_token, 
 
 // The parts that takePrefix shares with takeUnclaimed.
 const (
-	durablyWithShortWaits Statement = `(SELECT ` + Durably + ` AND set_config('lock_timeout', '50ms', true) <> '')`
+	// shortWaits is a condition that is always true. It limits each wait for a row.
+	shortWaits Statement = `set_config('lock_timeout', '50ms', true) <> ''`
 
 	unclaimed Statement = `(l.owner IS NULL OR l.expires_at <= clock_timestamp()) AND cardinality(l.queue) = 0`
 

@@ -22,10 +22,9 @@ import (
 //	                                                          ▼              ▼ it has failed
 //	                                                        served     send the single statement
 //
-// There are as many slots as connections. So a dead connection or a hung login stops only its own
-// caller, and a renewal waits behind a few requests instead of one for each caller.
-//
-// A caller joins at most one group, so failing groups add only one statement each.
+// There are as many slots as connections. So a hung ping or login stops only its own caller, and a
+// renewal does not wait behind the queue. A call joins at most one group. If that does not serve
+// it, it waits in the pool without a slot, as it would without this file.
 
 // maxGroup limits how long one statement keeps its rows locked.
 const maxGroup = 100
@@ -42,6 +41,7 @@ type grouper struct {
 	mu    sync.Mutex
 	free  int       // slots; a caller has one while it waits for a connection or uses it
 	queue []*queued // empty while a slot is free
+	last  bool      // the next slot goes to the last in the queue
 }
 
 // queued is a caller without a slot.
@@ -128,11 +128,15 @@ func (s *grouper) awaitTurn(ctx context.Context, a sqllease.Attempt) (*group, er
 	return nil, noConnection(ctx.Err())
 }
 
-// nextLocked removes the first caller that still waits, and returns it, or nil.
-func (s *grouper) nextLocked() *queued {
+// removeLocked removes the first or the last caller that still waits, and returns it, or nil.
+func (s *grouper) removeLocked(last bool) *queued {
 	for len(s.queue) > 0 {
-		q := s.queue[0]
-		s.queue[0], s.queue = nil, s.queue[1:]
+		var q *queued
+		if end := len(s.queue) - 1; last {
+			q, s.queue = s.queue[end], s.queue[:end]
+		} else {
+			q, s.queue = s.queue[0], s.queue[1:]
+		}
 		if !q.settled {
 			q.settled = true
 			return q
@@ -141,10 +145,13 @@ func (s *grouper) nextLocked() *queued {
 	return nil
 }
 
+// returnSlot serves both ends of the queue in turn. If the pool has a queue of its own, the oldest
+// callers may all give up before they reach a connection, and so may a stream of impatient new ones.
 func (s *grouper) returnSlot() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if q := s.nextLocked(); q != nil {
+	if q := s.removeLocked(s.last); q != nil {
+		s.last = !s.last
 		q.turn <- nil
 	} else {
 		s.free++
@@ -157,7 +164,7 @@ func (s *grouper) startGroup(ctx context.Context, c Conn, a sqllease.Attempt) *g
 	defer s.mu.Unlock()
 	var others []*queued
 	for len(others) < maxGroup-1 {
-		q := s.nextLocked()
+		q := s.removeLocked(false)
 		if q == nil {
 			break
 		}

@@ -21,7 +21,7 @@ WITH r AS MATERIALIZED (
 	FROM unnest((SELECT $1::text::text[]), (SELECT $2::text::uuid[]), (SELECT $3::text::text[]),
 		(SELECT $4::text::bigint[]), (SELECT $5::text::bigint[]), (SELECT $6::text::text[]))
 		AS r (key, attempt, label, ttl, more, holder)
-	WHERE ` + durablyWithShortWaits + `
+	WHERE (SELECT ` + Durably + ` AND ` + shortWaits + `)
 )
 INSERT INTO fencelock_locks AS l (key, name, token, lease_token, owner, ttl, expires_at, holder)
 SELECT key, label, now, CASE WHEN free THEN now - more ELSE now END, attempt, ttl,
@@ -31,13 +31,33 @@ WHERE free IS NOT false
 ON CONFLICT (key) DO UPDATE SET lease_token = greatest(l.token + 1, EXCLUDED.lease_token), ` + grantIfUnclaimed + `
 RETURNING encode(key, 'hex'), lease_token, token`
 
-// ShareStatements lets concurrent grants, and concurrent releases, share a statement while the pool
-// is busy. Call it before the driver is used, and only if the pool has a fixed size and treats all
+// cancelUnlocked is cancelAttempt for the rows that nobody has locked, and returns their keys.
+// Without it, the clean-ups of a few abandoned groups would delay renewals for seconds.
+//
+// $1 keys, $2 labels, $3 attempts, $4 their IDs in the queue
+const cancelUnlocked Statement = `
+WITH r AS MATERIALIZED (
+	SELECT decode(key, 'hex') AS key, label, attempt, queue_id
+	FROM unnest((SELECT $1::text::text[]), (SELECT $2::text::text[]), (SELECT $3::text::uuid[]),
+		(SELECT $4::text::uuid[])) AS r (key, label, attempt, queue_id)
+	WHERE (SELECT ` + Lazily + ` AND ` + shortWaits + `)
+)
+INSERT INTO fencelock_locks AS l (key, name, token, cancelled)
+SELECT key, label, ` + Clock + `, ARRAY[attempt] FROM r WHERE coalesce(
+	(SELECT true FROM fencelock_locks l WHERE l.key = r.key FOR NO KEY UPDATE SKIP LOCKED),
+	(SELECT false FROM fencelock_locks l WHERE l.key = r.key), true)
+ON CONFLICT (key) DO UPDATE SET
+	queue = array_remove(l.queue, (SELECT queue_id FROM r WHERE r.key = l.key)), ` + addTombstone + `
+RETURNING encode(key, 'hex'), ` + notifyIfFree
+
+// ShareStatements lets concurrent grants, releases and clean-ups share statements while the pool is
+// busy. Call it before the driver is used, and only if the pool has a fixed size and treats all
 // callers alike: a shared statement gets the ctx values of one caller.
 func (l *Leases) ShareStatements() {
 	t := l.table
 	t.takes = &grouper{db: t.db, send: t.takeGroup, free: t.db.pool.MaxSize()}
 	t.releases = &grouper{db: t.db, send: t.releaseGroup, free: t.db.pool.MaxSize()}
+	t.cancels = &grouper{db: t.db, send: t.cancelGroup, free: t.db.pool.MaxSize()}
 }
 
 // doInGroup is do for a statement that a group of s may serve instead. s may be nil.
@@ -85,6 +105,21 @@ func (t *leaseTable) releaseGroup(ctx context.Context, conn Conn, as []sqllease.
 		return t.sendReleases(ctx, c, tables, as, func(key string) { freed[key] = lease.Grant{} })
 	})(conn)
 	return freed, err
+}
+
+// cancelGroup is a sendGroup. Its grants are empty.
+func (t *leaseTable) cancelGroup(ctx context.Context, conn Conn, as []sqllease.Attempt) (map[string]lease.Grant, error) {
+	args := []any{List(as, keyOf), List(as, labelOf), List(as, attemptOf), List(as, queueIDOf)}
+	cancelled := make(map[string]lease.Grant, len(as))
+	err := t.withTables(ctx, "", func(c Conn, tables *Tables) error {
+		return c.Query(ctx, tables.SQL(cancelUnlocked), args, func(row Scanner) error {
+			var key string
+			bad := row.Scan(&key, new(*bool))
+			cancelled[key] = lease.Grant{}
+			return bad
+		})
+	})(conn)
+	return cancelled, err
 }
 
 func moreTokensOf(a sqllease.Attempt) string { return strconv.Itoa(max(1, a.Tokens) - 1) }

@@ -242,3 +242,14 @@ func TestACallerThatRepeatsItsStatementKeepsNoSlot(t *testing.T) {
 		})
 	}
 }
+
+// Otherwise callers who never reach a connection could keep all slots among themselves.
+func TestSlotsGoToTheOldestAndTheNewestCallerInTurn(t *testing.T) {
+	inGroupScene(t, 1, func(t *testing.T, s *groupScene) {
+		calls, refused := s.call("first", "a", "b", "c", "d"), errors.New("refused")
+		for _, i := range []int{0, 1, 4, 2, 3} {
+			s.give(s.lend, refused)
+			require.ErrorIs(t, calls[i].err, refused, i)
+		}
+	})
+}

@@ -130,7 +130,7 @@ func renewBesideABurst(t *testing.T, open Open) {
 			assert.NoError(t, err)
 		})
 	}()
-	defer func() { <-ended }()
+	defer func() { r.proxy.Heal(); <-ended }()
 	started.Wait()
 	lease.RenewNow(held)
 	select {
