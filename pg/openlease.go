@@ -22,9 +22,9 @@ import (
 //	locker, err := pg.OpenLease(pool.Config(), fencelock.TTL(45*time.Second))
 //
 // The pool has a copy of config, with its hosts, dialer, hooks and tracer. If config has no connect
-// timeout, the copy gets one of 5 s. Each hook of a login gets 15 s. The pool opens at most four
-// connections, and closes them once they have been idle for two fifths of the TTL in opts. The
-// Locker opens a fifth while somebody waits.
+// timeout, the copy gets one of 5 s. The ctx of each login hook ends when the hook returns, or after
+// 15 s. The pool opens at most four connections, and closes them once they have been idle for two
+// fifths of the TTL in opts. The Locker opens a fifth while somebody waits.
 //
 // Four are enough for thousands of free locks a second, because callers share statements. Give
 // NewLease a larger pool instead if hundreds of callers find their names held, if [WithTxLock] uses

@@ -30,7 +30,7 @@ func newFiberLocker(locker fencelock.Locker) *fiberLocker {
 
 func (l *fiberLocker) Lock(key string) error {
 	lock, err := l.locker.Acquire(context.Background(), key, fencelock.Wait(10*time.Second),
-		fencelock.TTL(10*time.Second)) // omit it for session locks, whose TTL is the Locker's
+		fencelock.TTL(10*time.Second)) // omit it on ZooKeeper and for SQL session locks
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,8 @@ ON CONFLICT (key) DO UPDATE SET lease_token = greatest(l.token + 1, EXCLUDED.lea
 RETURNING encode(key, 'hex'), lease_token, token`
 
 // cancelUnlocked is cancelAttempt for the rows that nobody has locked, and returns their keys.
-// Without it, the clean-ups of a few abandoned groups would delay renewals for seconds.
+// Without it, the clean-ups of a few abandoned groups would delay renewals for seconds. They still can
+// if the server stalls those groups while they have their rows locked.
 //
 // $1 keys, $2 labels, $3 attempts, $4 their IDs in the queue
 const cancelUnlocked Statement = `
