@@ -20,8 +20,8 @@ func twoConnections(c *pgxpool.Config) { c.MaxConns = 2 }
 
 // watchedContext tells when its call first waits, for a connection or for its turn.
 type watchedContext struct {
-	context.Context
-	waits func()
+	context.Context //nolint:containedctx // it is a Context itself
+	waits           func()
 }
 
 func (c watchedContext) Done() <-chan struct{} {
