@@ -33,15 +33,17 @@ func RunOpenLease(t *testing.T, newConnector NewConnector) {
 	})
 }
 
-// RunOpenLeaseConformance runs the conformance suite on pgsql.OpenLease.
+// RunOpenLeaseConformance runs the conformance suite on pgsql.OpenLease. Its callers share
+// statements, or a renewal could wait behind a burst for longer than the suite's short TTL.
 func (d Driver) RunOpenLeaseConformance(t *testing.T, newConnector NewConnector) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
 	db := testserver.StartPostgres(t, "max_connections=600").NewDatabase(t).KeepConnection(t)
 	createTables(t, db)
+	schema := pgsql.Schema("public")
 	open := func(t testing.TB, url string, opts []fencelock.Option) locktest.Locker {
-		l, err := newConnector.openLease(url, opts)
+		l, err := newConnector.openLease(url, append(opts, schema))
 		require.NoError(t, err)
 		return l
 	}
@@ -50,7 +52,7 @@ func (d Driver) RunOpenLeaseConformance(t *testing.T, newConnector NewConnector)
 	b.Scope = locktest.ScopeDriver
 	b.Commands = func(testing.TB) int { return int(commands.Load()) }
 	b.New = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
-		l, err := pgsql.OpenLease(counter{d.open(t, db.URL()).Driver(), db.URL(), &commands}, opts...)
+		l, err := pgsql.OpenLease(counter{d.open(t, db.URL()).Driver(), db.URL(), &commands}, append(opts, schema)...)
 		require.NoError(t, err)
 		return l
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/sqlkit"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
@@ -73,7 +74,12 @@ func RunOpenLease(t *testing.T, addr string, open OpenLease) {
 		p.RetargetNew(addr) // the logins so far never get an answer
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
+		// database/sql gives the error of each login in the background to whoever waits by then.
 		_, err := l.Acquire(ctx, t.Name())
+		for failed := 0; err != nil && failed < sqlkit.OwnConnections; failed++ {
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			_, err = l.Acquire(ctx, t.Name())
+		}
 		require.NoError(t, err)
 	})
 	t.Run("ReleasesAfterTheContextOfCloseHasEnded", func(t *testing.T) {
