@@ -115,13 +115,13 @@ func TestAnOutageCostsFewRunsForKeysThatComeAndGo(t *testing.T) {
 		return errDown
 	}, func(t *testing.T, q *queue) {
 		for i := range 3000 {
-			ctx := within(t, ms)
+			ctx := within(t, ms-1) // so that no pause ends at the very moment when a caller leaves
 			_, err := q.Do(ctx, fmt.Sprint("campaigns/", i/1000), i)
 			require.Error(t, err)
 			<-ctx.Done()
 		}
 	})
-	require.InDelta(t, 30, runs.Load(), 3)
+	require.EqualValues(t, 30, runs.Load())
 }
 
 // The job serves 4,000 requests a second, and 500 normally arrive.
