@@ -18,8 +18,9 @@ import (
 //	locker, err := mysql.OpenLease(connector, fencelock.TTL(45*time.Second))
 //
 // The pool opens at most four connections, and closes them once they have been idle for two fifths
-// of the TTL in opts. Renewals share them with the Locker's other requests. So give NewLease a larger
-// pool instead if a process takes hundreds of locks a second, or if [WithTxLock] uses the same names.
+// of the TTL in opts. Renewals share them with the Locker's other requests. So give NewLease a
+// larger pool instead if a process takes hundreds of locks a second, or if [WithTxLock] uses the
+// same names.
 //
 // The connector comes from the driver's NewConnector. A login that gets no answer keeps one of the
 // four connections for up to 30 s. OpenLease sends nothing.

@@ -22,9 +22,9 @@ import (
 //	locker, err := pg.OpenLease(pool.Config(), fencelock.TTL(45*time.Second))
 //
 // The pool has a copy of config, with its hosts, dialer, hooks and tracer. If config has no connect
-// timeout, the copy gets one of 5 s. The ctx of each login hook ends when the hook returns, or after
-// 15 s. The pool opens at most four connections, and closes them once they have been idle for two
-// fifths of the TTL in opts. The Locker opens a fifth while somebody waits.
+// timeout, the copy gets one of 5 s. The ctx of each login hook ends when the hook returns, or
+// after 15 s. The pool opens at most four connections, and closes them once they have been idle for
+// two fifths of the TTL in opts. The Locker opens a fifth while somebody waits.
 //
 // Four are enough for thousands of free locks a second, because callers share statements. Give
 // NewLease a larger pool instead if hundreds of callers find their names held, if [WithTxLock] uses
@@ -85,14 +85,14 @@ func withLoginLimit[T any](hook func(context.Context, T) error) func(context.Con
 	}
 }
 
-// looksParsed reports whether config has the defaults that ParseConfig sets. At a literal, pgx would
-// panic during the first login, in a goroutine of the pool.
+// looksParsed reports whether config has the defaults that ParseConfig sets. At a literal, pgx
+// would panic during the first login, in a goroutine of the pool.
 func looksParsed(config *pgx.ConnConfig) bool {
 	return config != nil && config.BuildFrontend != nil && config.DefaultQueryExecMode != 0
 }
 
-// newPoolOrError recovers, because a panic is the only way in which pgxpool tells that a config does
-// not come from its ParseConfig.
+// newPoolOrError recovers, because a panic is the only way in which pgxpool tells that a config
+// does not come from its ParseConfig.
 func newPoolOrError(config *pgxpool.Config) (pool *pgxpool.Pool, err error) {
 	defer func() {
 		if recover() != nil {

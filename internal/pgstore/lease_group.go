@@ -146,7 +146,8 @@ func (s *grouper) removeLocked(last bool) *queued {
 }
 
 // returnSlot serves both ends of the queue in turn. If the pool has a queue of its own, the oldest
-// callers may all give up before they reach a connection, and so may a stream of impatient new ones.
+// callers may all give up before they reach a connection, and so may a stream of impatient new
+// ones.
 func (s *grouper) returnSlot() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

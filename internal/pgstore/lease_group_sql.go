@@ -11,8 +11,8 @@ import (
 )
 
 // takeUnclaimed is takeLease for several unrelated names. It returns the key and the tokens of each
-// grant. Where takePrefix would stop at a row, it skips that row. free is NULL for a new name, which
-// gets one token.
+// grant. Where takePrefix would stop at a row, it skips that row. free is NULL for a new name,
+// which gets one token.
 //
 // $1 keys, $2 attempts, $3 labels, $4 TTLs, $5 numbers of tokens - 1, $6 holders
 const takeUnclaimed Statement = `
@@ -32,8 +32,8 @@ ON CONFLICT (key) DO UPDATE SET lease_token = greatest(l.token + 1, EXCLUDED.lea
 RETURNING encode(key, 'hex'), lease_token, token`
 
 // cancelUnlocked is cancelAttempt for the rows that nobody has locked, and returns their keys.
-// Without it, the clean-ups of a few abandoned groups would delay renewals for seconds. They still can
-// if the server stalls those groups while they have their rows locked.
+// Without it, the clean-ups of a few abandoned groups would delay renewals for seconds. They still
+// can if the server stalls those groups while they have their rows locked.
 //
 // $1 keys, $2 labels, $3 attempts, $4 their IDs in the queue
 const cancelUnlocked Statement = `

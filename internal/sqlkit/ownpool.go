@@ -39,9 +39,9 @@ func OpenOwnDB(connector driver.Connector, ttl time.Duration) (*sql.DB, error) {
 // ownConnector hides a Close method, which DB.Close would call although the user still needs it.
 type ownConnector struct{ driver.Connector }
 
-// Connect limits each login, because one that gets no answer keeps its place in the pool. Those that
-// database/sql makes for waiting callers have no deadline, and run one after the other. So a single
-// one could block the whole pool for good.
+// Connect limits each login, because one that gets no answer keeps its place in the pool. Those
+// that database/sql makes for waiting callers have no deadline, and run one after the other. So a
+// single one could block the whole pool for good.
 //
 // lib/pq ignores ctx once it has dialled. We abandon its login at the limit, and not as soon as ctx
 // ends, or every attempt during an outage would leave a socket behind.
@@ -77,8 +77,8 @@ func (c ownConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 }
 
-// CloseWithPool closes a Locker, and then its own pool. If ctx ends first, the pool stays open until
-// the Locker has finished its releases in the background.
+// CloseWithPool closes a Locker, and then its own pool. If ctx ends first, the pool stays open
+// until the Locker has finished its releases in the background.
 func CloseWithPool(ctx context.Context, closeLocker func(context.Context) error, closePool func()) error {
 	err := closeLocker(ctx)
 	closed := make(chan struct{})

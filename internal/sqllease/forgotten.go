@@ -8,9 +8,10 @@ import (
 )
 
 // PostgreSQL confirms a release before even a synchronous standby has it. So a failover can bring
-// the lease back, which would block the name for a TTL. That mostly hits busy names, and the process
-// that has released a busy name soon asks for it again. It then finds its own former lease in the
-// row, and repeats the release. MySQL's releases are as durable as its grants, so it notes none.
+// the lease back, which would block the name for a TTL. That mostly hits busy names, and the
+// process that has released a busy name soon asks for it again. It then finds its own former lease
+// in the row, and repeats the release. MySQL's releases are as durable as its grants, so it notes
+// none.
 
 // minRemembered is how many names a driver remembers at least. It keeps twice as many at most.
 const minRemembered = 512
@@ -35,7 +36,8 @@ func (d *Driver) NoteRelease(r lease.Request) {
 	l.recent[name] = r.Attempt
 }
 
-// hasReleased reports whether the row that was read for a shows a lease that the driver has released.
+// hasReleased reports whether the row that was read for a shows a lease that the driver has
+// released.
 func (d *Driver) hasReleased(a Attempt, row Row) bool {
 	if a.Attempt == nobody || row.Standing(a.Attempt) != Held { // Status works on a standby, too
 		return false

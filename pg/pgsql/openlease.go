@@ -26,8 +26,8 @@ import (
 // Also give NewLease a larger pool if a process takes hundreds of locks a second without Schema, if
 // hundreds of callers find their names held, or if [WithTxLock] uses the same names.
 //
-// Give the connector a connect timeout. Otherwise a login that gets no answer can block the pool for
-// 30 s, and lib/pq never closes its socket. With lib/pq, use pq.NewConnector. Do not use
+// Give the connector a connect timeout. Otherwise a login that gets no answer can block the pool
+// for 30 s, and lib/pq never closes its socket. With lib/pq, use pq.NewConnector. Do not use
 // stdlib.GetPoolConnector, or the Locker takes four connections away from that pool.
 //
 // OpenLease sends nothing.

@@ -72,7 +72,8 @@ func dropRules(t *testing.T, pid int) (rules string) {
 	return rules
 }
 
-// name stands for a DNS name. New connections follow pointName, and old ones stay with their server.
+// name stands for a DNS name. New connections follow pointName, and old ones stay with their
+// server.
 const name = "127.0.0.2"
 
 func pointName(t *testing.T, s server) {
