@@ -2,8 +2,10 @@ package testpg
 
 import (
 	"database/sql/driver"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -33,26 +35,37 @@ func RunOpenLease(t *testing.T, newConnector NewConnector) {
 	})
 }
 
-// RunOpenLeaseConformance runs the conformance suite on pgsql.OpenLease. Its callers share
-// statements, or a renewal could wait behind a burst for longer than the suite's short TTL.
+// RunOpenLeaseConformance runs the conformance suite on pgsql.OpenLease, whose callers share
+// statements only if it has a Schema.
 func (d Driver) RunOpenLeaseConformance(t *testing.T, newConnector NewConnector) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
+	t.Run("Schema", func(t *testing.T) {
+		d.openLeaseConformance(t, newConnector, 2*time.Second, pgsql.Schema("public"))
+	})
+	// The suite takes 50 locks at once. Without Schema, each needs statements of its own on four
+	// connections. A renewal can wait behind all of them, so the TTL is longer.
+	t.Run("Default", func(t *testing.T) { d.openLeaseConformance(t, newConnector, 4*time.Second) })
+}
+
+func (d Driver) openLeaseConformance(
+	t *testing.T, newConnector NewConnector, ttl time.Duration, where ...fencelock.Option,
+) {
 	db := testserver.StartPostgres(t, "max_connections=600").NewDatabase(t).KeepConnection(t)
 	createTables(t, db)
-	schema := pgsql.Schema("public")
 	open := func(t testing.TB, url string, opts []fencelock.Option) locktest.Locker {
-		l, err := newConnector.openLease(url, append(opts, schema))
+		l, err := newConnector.openLease(url, slices.Concat(opts, where))
 		require.NoError(t, err)
 		return l
 	}
 	var commands atomic.Int64
 	b := d.backend(db, db.Addr(), "")
-	b.Scope = locktest.ScopeDriver
+	b.Scope, b.TTL = locktest.ScopeDriver, ttl
 	b.Commands = func(testing.TB) int { return int(commands.Load()) }
 	b.New = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
-		l, err := pgsql.OpenLease(counter{d.open(t, db.URL()).Driver(), db.URL(), &commands}, append(opts, schema)...)
+		counted := counter{d.open(t, db.URL()).Driver(), db.URL(), &commands}
+		l, err := pgsql.OpenLease(counted, slices.Concat(opts, where)...)
 		require.NoError(t, err)
 		return l
 	}
