@@ -24,11 +24,15 @@ import (
 // enough for thousands of free locks a second. The driver gets the ctx values of only one of those
 // callers. So use NewLease, which shares nothing, if a hook of the driver sets a role from the ctx.
 // Also give NewLease a larger pool if a process takes hundreds of locks a second without Schema, if
-// hundreds of callers find their names held, or if [WithTxLock] uses the same names.
+// hundreds of callers find their names held, or if [WithTxLock] uses the same names. Otherwise
+// renewals can be late.
 //
 // Give the connector a connect timeout. Otherwise a login that gets no answer can block the pool
-// for 30 s, and lib/pq never closes its socket. With lib/pq, use pq.NewConnector. Do not use
-// stdlib.GetPoolConnector, or the Locker takes four connections away from that pool.
+// for 30 s, and lib/pq never closes its socket. A later call can get the error of such a login,
+// even if the server is back by then.
+//
+// With lib/pq, use pq.NewConnector. Do not use stdlib.GetPoolConnector, or the Locker takes four
+// connections away from that pool.
 //
 // OpenLease sends nothing.
 func OpenLease(connector driver.Connector, opts ...fencelock.Option) (*Locker, error) {

@@ -27,8 +27,8 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 //		return addToInvoice(ctx, tx, id, amount)
 //	})
 //
-// It has the same rules, errors and options as [github.com/fencelock/fencelock/pg.WithFence]. Above
-// all:
+// It has the same rules, errors and options as [github.com/fencelock/fencelock/pg.WithFence], but
+// takes this package's [Isolation]. Above all:
 //
 //   - Use it for every transaction of the job, even one that only reads.
 //   - Inside fn, use only tx, and do not nest calls; see [WithFences]. Savepoints are fine.
