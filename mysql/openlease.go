@@ -23,8 +23,8 @@ import (
 // same names.
 //
 // The connector comes from the driver's NewConnector. A login that gets no answer keeps one of the
-// four connections for up to 30 s. A later call can get its error, even if the server is back by
-// then. OpenLease sends nothing.
+// four connections for up to 30 s. That login's error can fail a later call, even if the server is
+// back by then. OpenLease sends nothing.
 func OpenLease(connector driver.Connector, opts ...fencelock.Option) (*Locker, error) {
 	set, err := lease.Options("mysql.OpenLease", option.ForLocker, opts, prefixKey)
 	if err != nil {

@@ -26,9 +26,10 @@ import (
 // after 15 s. The pool opens at most four connections, and closes them once they have been idle for
 // two fifths of the TTL in opts. The Locker opens a fifth while somebody waits.
 //
-// Four are enough for thousands of free locks a second, because callers share statements. Give
-// NewLease a larger pool instead if hundreds of callers find their names held, if [WithTxLock] uses
-// the same names, or if config has PrepareConn or BeforeAcquire. Otherwise renewals can be late.
+// Four are enough for thousands of free locks a second, because callers share statements. But
+// renewals can be late if hundreds of callers find their names held, if [WithTxLock] uses the same
+// names, or if config has PrepareConn or BeforeAcquire. In those cases, give NewLease a larger
+// pool.
 //
 // OpenLease sends nothing. config must come from pgxpool.ParseConfig, or from the Config method of
 // a pool that pgxpool.New or NewWithConfig has made. That of a pool of New2 is refused.

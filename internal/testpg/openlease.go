@@ -50,12 +50,12 @@ func (d Driver) RunOpenLeaseConformance(t *testing.T, newConnector NewConnector)
 }
 
 func (d Driver) openLeaseConformance(
-	t *testing.T, newConnector NewConnector, ttl time.Duration, where ...fencelock.Option,
+	t *testing.T, newConnector NewConnector, ttl time.Duration, extra ...fencelock.Option,
 ) {
 	db := testserver.StartPostgres(t, "max_connections=600").NewDatabase(t).KeepConnection(t)
 	createTables(t, db)
 	open := func(t testing.TB, url string, opts []fencelock.Option) locktest.Locker {
-		l, err := newConnector.openLease(url, slices.Concat(opts, where))
+		l, err := newConnector.openLease(url, slices.Concat(opts, extra))
 		require.NoError(t, err)
 		return l
 	}
@@ -65,7 +65,7 @@ func (d Driver) openLeaseConformance(
 	b.Commands = func(testing.TB) int { return int(commands.Load()) }
 	b.New = func(t testing.TB, opts ...fencelock.Option) locktest.Locker {
 		counted := counter{d.open(t, db.URL()).Driver(), db.URL(), &commands}
-		l, err := pgsql.OpenLease(counted, slices.Concat(opts, where)...)
+		l, err := pgsql.OpenLease(counted, slices.Concat(opts, extra)...)
 		require.NoError(t, err)
 		return l
 	}

@@ -23,9 +23,10 @@ import (
 // With [Schema], concurrent callers share statements as in package pg, so four connections are
 // enough for thousands of free locks a second. The driver gets the ctx values of only one of those
 // callers. So use NewLease, which shares nothing, if a hook of the driver sets a role from the ctx.
-// Also give NewLease a larger pool if a process takes hundreds of locks a second without Schema, if
-// hundreds of callers find their names held, or if [WithTxLock] uses the same names. Otherwise
-// renewals can be late.
+//
+// Renewals can be late if a process takes hundreds of locks a second without Schema, if hundreds of
+// callers find their names held, or if [WithTxLock] uses the same names. In those cases, give
+// NewLease a larger pool.
 //
 // Give the connector a connect timeout. Otherwise a login that gets no answer can block the pool
 // for 30 s, and lib/pq never closes its socket. A later call can get the error of such a login,
