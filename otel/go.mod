@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/fencelock/fencelock => ..
 
 require (
-	github.com/fencelock/fencelock v0.0.0-20270102193024-ab9489d3fb62
+	github.com/fencelock/fencelock v0.0.0-20270102213444-7bc4dcb1f0ff
 	github.com/prometheus/client_golang v1.23.2
 	github.com/stretchr/testify v1.11.1
 	go.opentelemetry.io/otel v1.45.0
