@@ -14,6 +14,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testpg"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/internal/testsql"
 	"github.com/fencelock/fencelock/locktest"
@@ -29,6 +30,31 @@ func TestOpenLease(t *testing.T) {
 			return nil, err
 		}
 		config.ConnConfig.ConnectTimeout = hang
+		return pg.OpenLease(config, opts...)
+	})
+}
+
+func TestOpenLeaseKeepsItsLocksUnderLoad(t *testing.T) {
+	s := database(t)
+	testsql.RunLoad(t, s.Addr(), func(addr string, opts ...fencelock.Option) (testsql.Locker, error) {
+		config, err := pgxpool.ParseConfig(s.Via(addr))
+		require.NoError(t, err)
+		return pg.OpenLease(config, opts...)
+	})
+}
+
+func TestOpenLeaseWithAUserThatLosesRights(t *testing.T) {
+	t.Parallel()
+	testpg.RunUsers(t, func(url func() string, opts ...fencelock.Option) (testsql.Locker, error) {
+		config, err := pgxpool.ParseConfig(url())
+		require.NoError(t, err)
+		config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
+			login, failure := pgx.ParseConfig(url())
+			if failure == nil {
+				c.User, c.Password = login.User, login.Password
+			}
+			return failure
+		}
 		return pg.OpenLease(config, opts...)
 	})
 }

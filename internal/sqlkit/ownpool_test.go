@@ -54,15 +54,15 @@ func (c *deafConnector) Connect(context.Context) (driver.Conn, error) {
 func (c deafConn) Close() error { c.of.closed.Add(1); return nil }
 
 func openOwn(t *testing.T, connector driver.Connector) *sql.DB {
-	db, err := OpenOwnDB(connector, time.Hour)
+	db, spare, err := OpenOwnDBs(connector, time.Hour)
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = db.Close() })
+	t.Cleanup(func() { _, _ = db.Close(), spare.Close() })
 	return db
 }
 
 func TestAnOwnPoolRefusesANilConnector(t *testing.T) {
 	for _, connector := range []driver.Connector{nil, (*silentConnector)(nil)} {
-		_, err := OpenOwnDB(connector, time.Hour)
+		_, _, err := OpenOwnDBs(connector, time.Hour)
 		require.ErrorContains(t, err, "the connector is nil")
 	}
 }

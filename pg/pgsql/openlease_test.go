@@ -25,6 +25,8 @@ func TestOpenLease(t *testing.T) {
 	testpg.RunOpenLease(t, newConnector)
 }
 
+func TestOpenLeaseKeepsItsLocksUnderLoad(t *testing.T) { testpg.RunOpenLeaseUnderLoad(t, newConnector) }
+
 func TestOpenLeaseConformance(t *testing.T) { driver.RunOpenLeaseConformance(t, newConnector) }
 
 func TestOpenLeaseRefusesWrongArguments(t *testing.T) {

@@ -25,4 +25,6 @@ func TestOpenLease(t *testing.T) {
 	testpg.RunOpenLease(t, newConnector)
 }
 
+func TestOpenLeaseKeepsItsLocksUnderLoad(t *testing.T) { testpg.RunOpenLeaseUnderLoad(t, newConnector) }
+
 func TestOpenLeaseConformance(t *testing.T) { driver.RunOpenLeaseConformance(t, newConnector) }

@@ -1,0 +1,145 @@
+package testsql
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql/driver"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// Users has the hooks of [Users.Run], for one database with the tables.
+type Users struct {
+	Addr string // of the server
+
+	// Create creates a user with the rights that a lease needs. Its password is its name.
+	Create func(user string)
+
+	// RevokeInsert lets the user renew and release leases, but not take one.
+	RevokeInsert func(user string)
+
+	// RevokeAll takes all rights from the user, which can still log in. Drop then removes the user.
+	RevokeAll, Drop func(user string)
+
+	// Open calls OpenLease. Each login calls user, and logs in as the result.
+	Open func(addr string, user func() string, opts ...fencelock.Option) (Locker, error)
+}
+
+// Connectors is a connector that makes another one for each login.
+type Connectors func() (driver.Connector, error)
+
+// Connect implements driver.Connector.
+func (f Connectors) Connect(ctx context.Context) (driver.Conn, error) {
+	connector, err := f()
+	if err != nil {
+		return nil, err
+	}
+	return connector.Connect(ctx)
+}
+
+// Driver implements driver.Connector. OpenLease does not call it.
+func (Connectors) Driver() driver.Driver { return nil }
+
+// tenure is a leader whose database user can change.
+type tenure struct {
+	*leader
+	user   atomic.Value // a string
+	logins atomic.Int64
+}
+
+func (u Users) newUser() string {
+	name := "u_" + strings.ToLower(rand.Text())
+	u.Create(name)
+	return name
+}
+
+// newTenure returns a leader with four open connections, and their user.
+func (u Users) newTenure(t *testing.T) (l *tenure, user string) {
+	l, user = new(tenure), u.newUser()
+	l.user.Store(user)
+	current := func() string {
+		l.logins.Add(1)
+		name, _ := l.user.Load().(string)
+		return name
+	}
+	l.leader = newLeader(t, testserver.NewProxy(t, u.Addr), func(addr string, opts ...fencelock.Option) (Locker, error) {
+		return u.Open(addr, current, opts...)
+	})
+	l.proxy.Delay(testserver.ToClient, 5*time.Millisecond, 0) // so that the requests overlap
+	defer l.proxy.Delay(testserver.ToClient, 0, 0)
+	testlock.Eventually(t, func() bool {
+		require.Empty(t, l.burst())
+		return l.proxy.Conns() >= sqlkit.OwnConnections
+	}, "four connections are open")
+	return l, user
+}
+
+// burst takes and releases 100 new names at once, and returns the errors.
+func (l *tenure) burst() (failures []error) {
+	ctx, prefix := testlock.Bulk(l.t), rand.Text()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	for i := range 100 {
+		all.Go(func() {
+			if err := testlock.Once(ctx, l, fmt.Sprint(prefix, i)); err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				failures = append(failures, err)
+			}
+		})
+	}
+	all.Wait()
+	return failures
+}
+
+// Run tests what a Locker of OpenLease does if its database user loses rights.
+func (u Users) Run(t *testing.T) {
+	replace := func(l *tenure, former string) {
+		l.user.Store(u.newUser())
+		u.RevokeAll(former)
+		u.Drop(former)
+	}
+	t.Run("CallsOutliveARevokedUser", func(t *testing.T) {
+		l, former := u.newTenure(t)
+		replace(l, former)
+		require.Empty(t, l.burst())
+		testlock.Release(t, l.lock)
+	})
+	t.Run("RenewalsOutliveARevokedUser", func(t *testing.T) {
+		l, former := u.newTenure(t)
+		replace(l, former)
+		l.renew()
+	})
+	t.Run("AMissingRightClosesNoConnectionThatCanRenew", func(t *testing.T) {
+		l, user := u.newTenure(t)
+		before := l.logins.Load()
+		u.RevokeInsert(user)
+		failures := l.burst()
+		require.Len(t, failures, 100)
+		require.ErrorContains(t, failures[0], "denied")
+		require.Equal(t, before, l.logins.Load())
+		l.renew()
+		testlock.Release(t, l.lock)
+	})
+	t.Run("AUserWithoutRightsCausesFewLogins", func(t *testing.T) {
+		l, user := u.newTenure(t)
+		testlock.Release(t, l.lock)
+		before, began := l.logins.Load(), time.Now()
+		u.RevokeAll(user)
+		require.Len(t, l.burst(), 100)
+		allowed := 2*sqlkit.OwnConnections + int64(time.Since(began)/time.Second)
+		assert.LessOrEqual(t, l.logins.Load()-before, allowed)
+	})
+}

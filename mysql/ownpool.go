@@ -1,0 +1,58 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/fencelock/fencelock/internal/sqlkit"
+)
+
+// ownPool is what a pool has in addition if it is that of OpenLease.
+type ownPool struct {
+	spare        *sql.DB // see sqlkit.ConnForRenewal
+	replacements sqlkit.Replacements
+	probe        string // is denied if a renewal would be
+}
+
+// usesSpare reports whether a request with ctx may get its connection from the spare pool.
+func (p *pool) usesSpare(ctx context.Context) bool { return p.own != nil && sqlkit.IsRenewal(ctx) }
+
+// borrow is the function borrow for a request that may be a renewal.
+func (p *pool) borrow(ctx context.Context, settings []setting) (borrowed, error) {
+	if !p.usesSpare(ctx) {
+		return borrow(ctx, p.db, settings)
+	}
+	giveBack := func(c *sql.Conn) { _ = c.Close() }
+	c, err := sqlkit.ConnForRenewal(ctx, lender{p.db}, lender{p.own.spare}, giveBack)
+	if err != nil {
+		return borrowed{}, failure(ctx, err)
+	}
+	return withSettings(ctx, c, settings)
+}
+
+// size returns how many connections are open, including those of the spare pool.
+func (p *pool) size() int {
+	if p.own == nil {
+		return lender{p.db}.Size()
+	}
+	return lender{p.db}.Size() + lender{p.own.spare}.Size()
+}
+
+// mayBeRevoked reports whether a new login could help after err.
+func (p *pool) mayBeRevoked(err error) bool { return p.own != nil && isDenied(err) }
+
+// replacesUser reports whether to close c after cause, and log in again; see sqlkit.Replacements.
+func (p *pool) replacesUser(ctx context.Context, c borrowed, cause error) bool {
+	if !p.mayBeRevoked(cause) {
+		return false
+	}
+	_, err := exec(ctx, c, p.own.probe)
+	return isDenied(err) && p.own.replacements.Allow()
+}
+
+// lender implements sqlkit.Lender.
+type lender struct{ db *sql.DB }
+
+func (l lender) Conn(ctx context.Context) (*sql.Conn, error) { return sqlkit.Conn(ctx, l.db) }
+func (l lender) Size() int                                   { return l.db.Stats().OpenConnections }
+func (l lender) IdleConns() int                              { return l.db.Stats().Idle }
