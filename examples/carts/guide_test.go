@@ -87,8 +87,8 @@ func (db database) items() []string { return db.Strings("SELECT * FROM items ORD
 const openRedis = `
 client := goredis.NewClient(&goredis.Options{
 	Addr:            os.Getenv("REDIS_ADDR"),
-	DialerRetries:   1,               // gives up on a vanished host
-	ConnMaxIdleTime: 4 * time.Second, // idle connections can die silently
+	DialerRetries:   1,                // gives up on a vanished host
+	ConnMaxIdleTime: 18 * time.Second, // 2/5 of the Locker's TTL; idle connections can die
 })
 locker, err := redis.New(client, fencelock.TTL(45*time.Second),
 	fencelock.Observe(metrics.Observe), fencelock.Observe(slogobserver.New(slog.Default())))
