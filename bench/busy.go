@@ -34,8 +34,9 @@ func busy(name string, callers int, job bool) workload {
 		does = "run whole jobs on"
 	}
 	return workload{
-		name: name, what: fmt.Sprintf("%d goroutines %s new names, with a round trip of 1 ms", callers, does),
-		processes: 1, goroutines: callers, own: true, fresh: true, job: job,
+		name: name, what: fmt.Sprintf("%d goroutines %s new names, of which one in %d is held, with a round trip of 1 ms",
+			callers, does, heldShare),
+		processes: 1, goroutines: callers, own: true, fresh: true, rival: true, job: job,
 		delay: time.Millisecond, longJobs: true, who: []string{ourOwnPool, peerOwnPool, peerOnePool},
 	}
 }
@@ -44,7 +45,7 @@ func busyGoals() (all []goal) {
 	for _, size := range []struct {
 		workload string
 		least    float64
-	}{{"busy-1", 0}, {"busy-16", 0.95}, {"busy-200", 1.3}, {"busy-16-lock", 2}, {"busy-200-lock", 8}} {
+	}{{"busy-1", 0}, {"busy-16", 0.95}, {"busy-200", 1.5}, {"busy-16-lock", 2}, {"busy-200-lock", 10}} {
 		all = append(all,
 			goal{size.workload, ourOwnPool, peerOwnPool, locks, size.least, 0},
 			goal{size.workload, ourOwnPool, peerOnePool, locks, 0, 0})
