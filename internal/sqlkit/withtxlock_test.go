@@ -2,6 +2,7 @@ package sqlkit
 
 import (
 	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -117,5 +118,34 @@ func TestALockThatComesAfterTheWaitDoesNotStartTheFunction(t *testing.T) {
 			limitWait(&c, limit)
 			require.ErrorIs(t, c.Run(t.Context()), context.DeadlineExceeded)
 		})
+	})
+}
+
+func TestATryDoesNotStandBehindThoseWhoWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTxWait(func(_ context.Context, a TxAttempt) error { return a.EndWait() })
+		limitWait(&c, 0)
+		occupyTurns(t, c, toWait)
+		require.NoError(t, c.Run(t.Context()))
+	})
+}
+
+func TestARefusalNamesACauseOnlyIfItHasOne(t *testing.T) {
+	require.EqualError(t, &Refusal{Obstacle: Locked}, string(Locked))
+	require.EqualError(t, &Refusal{Obstacle: Blocked, Cause: io.EOF}, string(Blocked)+": EOF")
+}
+
+// Otherwise the function would start with a context that is cancelled a moment later.
+func TestAWaitIsOverOnceItsTimerHasFired(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		fired := make(chan struct{})
+		w := &waiter{onLocked: func() {}, expiry: time.AfterFunc(time.Second, func() {
+			close(fired)
+			time.AfterFunc(time.Second, cancel) // as if the timer's goroutine were slow
+		})}
+		<-fired
+		require.ErrorIs(t, w.newAttempt(ctx, nil, false).EndWait(), context.Canceled)
 	})
 }
