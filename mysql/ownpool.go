@@ -30,6 +30,14 @@ func (p *pool) borrow(ctx context.Context, settings []setting) (borrowed, error)
 	return withSettings(ctx, c, settings)
 }
 
+// besideSpare runs request, under sqlkit.BesideSpare if that applies.
+func (p *pool) besideSpare(ctx context.Context, request func() error) error {
+	if p.own == nil || sqlkit.IsRenewal(ctx) {
+		return request()
+	}
+	return sqlkit.BesideSpare(ctx, lender{p.own.spare}, isFull, request)
+}
+
 // size returns how many connections are open, including those of the spare pool.
 func (p *pool) size() int {
 	if p.own == nil {
@@ -56,3 +64,4 @@ type lender struct{ db *sql.DB }
 func (l lender) Conn(ctx context.Context) (*sql.Conn, error) { return sqlkit.Conn(ctx, l.db) }
 func (l lender) Size() int                                   { return l.db.Stats().OpenConnections }
 func (l lender) IdleConns() int                              { return l.db.Stats().Idle }
+func (l lender) CloseIdleConns()                             { sqlkit.CloseIdleConns(l.db) }

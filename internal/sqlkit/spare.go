@@ -25,11 +25,27 @@ func ForRenewal(ctx context.Context) context.Context {
 // IsRenewal reports whether ctx comes from ForRenewal.
 func IsRenewal(ctx context.Context) bool { return ctx.Value(renewalKey{}) != nil }
 
-// Lender is one of the two pools of OpenLease. Its Conn returns once ctx has ended.
+// Lender is one of the two pools of OpenLease.
 type Lender[C any] interface {
-	Conn(ctx context.Context) (C, error)
-	Size() int // includes the logins that are under way
+	Conn(ctx context.Context) (C, error) // returns once ctx has ended
+	Size() int                           // includes the logins that are under way
 	IdleConns() int
+	CloseIdleConns()
+}
+
+// BesideSpare runs a request other than a renewal on the first pool. If the server is full, spare
+// may have the connection that the request needs. So it then empties spare and repeats the request.
+// Otherwise calls would fail for a user that may have just the four connections of the first pool.
+func BesideSpare[C any](ctx context.Context, spare Lender[C], isFull func(error) bool, request func() error) error {
+	wasOpen := spare.Size() > 0 // the server notices a closed connection a moment later
+	return Retry(ctx, func(err error) bool {
+		if !isFull(err) || !wasOpen && spare.Size() == 0 {
+			return false
+		}
+		wasOpen = true
+		spare.CloseIdleConns()
+		return true
+	}, request)
 }
 
 // ConnForRenewal asks first for a connection. It also asks spare if first is full, or needs a login

@@ -33,6 +33,8 @@ func (l fakeLender) Conn(ctx context.Context) (string, error) {
 
 func (l fakeLender) Size() int { return l.size }
 
+func (fakeLender) CloseIdleConns() {}
+
 func (l fakeLender) IdleConns() int {
 	if l.fillsAfter > 0 && time.Since(l.began) >= l.fillsAfter {
 		return 0
@@ -94,6 +96,16 @@ func TestARenewalTakesTheConnectionThatComesFirst(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAFullServerFailsARequestAtOnceIfTheSparePoolIsEmpty(t *testing.T) {
+	full, requests := errors.New("too many connections"), 0
+	err := BesideSpare(t.Context(), fakeLender{}, func(error) bool { return true }, func() error {
+		requests++
+		return full
+	})
+	require.ErrorIs(t, err, full)
+	require.Equal(t, 1, requests)
 }
 
 // fullServer refuses each login.

@@ -27,6 +27,9 @@ type Users struct {
 	// Create creates a user with the rights that a lease needs. Its password is its name.
 	Create func(user string)
 
+	// Limit sets how many connections the user may have.
+	Limit func(user string, connections int)
+
 	// RevokeInsert lets the user renew and release leases, but not take one.
 	RevokeInsert func(user string)
 
@@ -104,7 +107,8 @@ func (l *tenure) burst() (failures []error) {
 	return failures
 }
 
-// Run tests what a Locker of OpenLease does if its database user loses rights.
+// Run tests what a Locker of OpenLease does if its database user loses rights, or may have
+// only a few connections.
 func (u Users) Run(t *testing.T) {
 	replace := func(l *tenure, former string) {
 		l.user.Store(u.newUser())
@@ -121,6 +125,25 @@ func (u Users) Run(t *testing.T) {
 		l, former := u.newTenure(t)
 		replace(l, former)
 		l.renew()
+	})
+	t.Run("TheSparePoolYieldsTheLastConnectionOfItsUser", func(t *testing.T) {
+		user, first := u.newUser(), testserver.NewProxy(t, u.Addr)
+		l := newLeader(t, testserver.NewProxy(t, first.Addr()), func(addr string, opts ...fencelock.Option) (Locker, error) {
+			return u.Open(addr, func() string { return user }, opts...)
+		})
+		first.Freeze(testserver.Both)
+		var stuck sync.WaitGroup
+		for range sqlkit.OwnConnections {
+			stuck.Go(func() { _, _ = l.Status(testlock.Long(t), "n") })
+		}
+		testlock.Eventually(t, func() bool { return first.Conns() == sqlkit.OwnConnections }, "the pool is full")
+		l.proxy.RetargetNew(u.Addr)
+		l.renew() // opens a spare connection
+		u.Limit(user, 1)
+		first.Cut()
+		stuck.Wait()
+		_, err := l.Status(testlock.Long(t), "n")
+		require.NoError(t, err)
 	})
 	t.Run("AMissingRightClosesNoConnectionThatCanRenew", func(t *testing.T) {
 		l, user := u.newTenure(t)
