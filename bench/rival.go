@@ -42,7 +42,7 @@ func (w *withRival) Lock(ctx context.Context, name string) (func(context.Context
 	return w.locker.Lock(ctx, name)
 }
 
-// letRivalHold keeps name held for as long as two calls take. A fixed time would either be over
+// letRivalHold keeps name held for as long as four calls take. A fixed time would either be over
 // while the call still waits for a busy pool, or dominate the run of a single caller.
 func (w *withRival) letRivalHold(ctx context.Context, name string) error {
 	if failure := w.failure.Load(); failure != nil {
@@ -53,7 +53,7 @@ func (w *withRival) letRivalHold(ctx context.Context, name string) error {
 		return err
 	}
 	w.holding.Go(func() {
-		time.Sleep(2 * time.Duration(w.lastCall.Load()))
+		time.Sleep(4 * time.Duration(w.lastCall.Load()))
 		if failure := unlock(context.WithoutCancel(ctx)); failure != nil {
 			w.failure.Store(&failure)
 		}
