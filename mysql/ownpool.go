@@ -63,5 +63,4 @@ type lender struct{ db *sql.DB }
 
 func (l lender) Conn(ctx context.Context) (*sql.Conn, error) { return sqlkit.Conn(ctx, l.db) }
 func (l lender) Size() int                                   { return l.db.Stats().OpenConnections }
-func (l lender) IdleConns() int                              { return l.db.Stats().Idle }
 func (l lender) CloseIdleConns()                             { sqlkit.CloseIdleConns(l.db) }

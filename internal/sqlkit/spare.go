@@ -3,23 +3,27 @@ package sqlkit
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 )
 
 // A Locker of OpenLease has a spare pool that only renewals use, so that its other requests cannot
-// starve them. A renewal that asks there keeps its place in the first pool, too. It must not depend
-// on a login, which may be refused, be slow, or get no answer.
-
-// fullPoll is how often a waiting renewal looks at the first pool again. Neither database/sql nor
-// pgxpool tells a request that it has to wait, and one look is not enough: other requests can fill
-// the pool first, and pgxpool counts a connection as idle on its way to a waiter.
-const fullPoll = 10 * time.Millisecond
+// starve them. It is a hedged request: a renewal that asks there keeps its place in the first pool,
+// too. It must not depend on a login, which may be refused, be slow, or get no answer.
 
 type renewalKey struct{}
 
-// ForRenewal returns a ctx whose requests may use the spare pool.
+// ForRenewal returns a ctx whose requests may use the spare pool. They do so once a tenth of the
+// time of ctx has passed, or a second at most. Until then the first pool gets its chance, so a
+// healthy Locker opens no spare connection, and takes none that the first pool is about to open.
+// We cannot ask instead whether that pool is starving: it also looks full while it logs in, or
+// serves a batch of renewals.
 func ForRenewal(ctx context.Context) context.Context {
-	return context.WithValue(ctx, renewalKey{}, true)
+	patience := time.Second
+	if deadline, has := ctx.Deadline(); has {
+		patience = min(patience, time.Until(deadline)/10)
+	}
+	return context.WithValue(ctx, renewalKey{}, time.Now().Add(patience))
 }
 
 // IsRenewal reports whether ctx comes from ForRenewal.
@@ -29,7 +33,6 @@ func IsRenewal(ctx context.Context) bool { return ctx.Value(renewalKey{}) != nil
 type Lender[C any] interface {
 	Conn(ctx context.Context) (C, error) // returns once ctx has ended
 	Size() int                           // includes the logins that are under way
-	IdleConns() int
 	CloseIdleConns()
 }
 
@@ -48,9 +51,10 @@ func BesideSpare[C any](ctx context.Context, spare Lender[C], isFull func(error)
 	}, request)
 }
 
-// ConnForRenewal asks first for a connection. It also asks spare if first is full, or needs a login
-// that spare may not need. It returns the connection that comes first. The other request goes on
-// until ctx ends, and its connection is given back.
+// ConnForRenewal asks first for a connection, and also spare once the time that ForRenewal has set
+// in ctx has come. If first fails sooner, it asks spare at once, unless that is empty. It returns
+// the connection that comes first. The other request goes on until ctx ends, and its connection is
+// given back.
 func ConnForRenewal[C any](ctx context.Context, first, spare Lender[C], giveBack func(C)) (C, error) {
 	type answer struct {
 		conn C
@@ -68,22 +72,16 @@ func ConnForRenewal[C any](ctx context.Context, first, spare Lender[C], giveBack
 			}
 		}
 	}
-	isFull := func() bool { return first.Size()-first.IdleConns() >= OwnConnections }
-
-	needsSpare := isFull() || first.IdleConns() == 0 && spare.Size() > 0
 	go ask(first)
-	for ; !needsSpare; needsSpare = isFull() {
-		select {
-		case only := <-answers:
-			return only.conn, only.err
-		case <-time.After(fullPoll):
-		}
-	}
-	go ask(spare)
+	askSpare := sync.OnceFunc(func() { go ask(spare) })
+	spareFrom, _ := ctx.Value(renewalKey{}).(time.Time)
+	hedge := time.AfterFunc(max(time.Until(spareFrom), time.Nanosecond), askSpare)
+
 	earlier := <-answers
-	if earlier.err == nil {
-		return earlier.conn, nil
+	if onlyFirst := hedge.Stop(); earlier.err == nil || onlyFirst && spare.Size() == 0 {
+		return earlier.conn, earlier.err
 	}
+	askSpare()
 	later := <-answers
 	if later.err != nil {
 		later.err = fmt.Errorf("%w; in the Locker's other pool: %w", earlier.err, later.err)

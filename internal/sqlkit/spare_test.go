@@ -1,6 +1,7 @@
 package sqlkit
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -16,12 +17,10 @@ import (
 
 // fakeLender answers with its name or its error, after its delay.
 type fakeLender struct {
-	name       string
-	size, idle int
-	fillsAfter time.Duration // if not zero, it has no idle connection from then on
-	delay      time.Duration
-	err        error
-	began      time.Time
+	name  string
+	size  int
+	delay time.Duration
+	err   error
 }
 
 func (l fakeLender) Conn(ctx context.Context) (string, error) {
@@ -35,54 +34,40 @@ func (l fakeLender) Size() int { return l.size }
 
 func (fakeLender) CloseIdleConns() {}
 
-func (l fakeLender) IdleConns() int {
-	if l.fillsAfter > 0 && time.Since(l.began) >= l.fillsAfter {
-		return 0
-	}
-	return l.idle
-}
-
 func TestARenewalTakesTheConnectionThatComesFirst(t *testing.T) {
-	const full, soon, late, never = OwnConnections, time.Second, time.Minute, 2 * time.Hour
+	const soon, late, never = 900 * time.Millisecond, time.Minute, 2 * time.Hour
 	refused := errors.New("too many connections")
 	for name, c := range map[string]struct {
 		first, spare    fakeLender
+		timeout         time.Duration // an hour by default
 		want, givenBack string
 		wantErrs        []error
 	}{
-		"an idle pool needs no spare": {
-			first: fakeLender{size: full, idle: 1, delay: soon}, spare: fakeLender{size: 1}, want: "first",
-		},
-		"nor does a pool with room for a login": {first: fakeLender{size: 1, delay: soon}, want: "first"},
-		"a full pool": {
-			first: fakeLender{size: full, delay: late}, spare: fakeLender{delay: soon},
-			want: "spare", givenBack: "first",
-		},
-		"a pool that fills later": {
-			first: fakeLender{size: full, idle: 1, fillsAfter: soon, delay: never}, want: "spare",
-		},
+		"a healthy pool needs no spare": {first: fakeLender{delay: soon}, spare: fakeLender{size: 1}, want: "first"},
+		"a starving pool":               {first: fakeLender{delay: late}, want: "spare", givenBack: "first"},
+		"a short TTL":                   {first: fakeLender{delay: soon}, timeout: 2 * soon, want: "spare", givenBack: "first"},
 		"a slow login of the spare pool": {
-			first: fakeLender{size: full, delay: soon}, spare: fakeLender{delay: late},
-			want: "first", givenBack: "spare",
+			first: fakeLender{delay: late}, spare: fakeLender{delay: late}, want: "first", givenBack: "spare",
 		},
 		"a refused login of the spare pool": {
-			first: fakeLender{size: full, delay: late}, spare: fakeLender{err: refused}, want: "first",
+			first: fakeLender{delay: late}, spare: fakeLender{err: refused}, want: "first",
 		},
 		"only the spare pool has a connection": {
 			first: fakeLender{err: refused}, spare: fakeLender{size: 1, delay: soon}, want: "spare",
 		},
-		"neither has one": {
-			first: fakeLender{size: full, delay: never}, spare: fakeLender{err: refused},
+		"a refused login is not repeated": {first: fakeLender{err: refused}, wantErrs: []error{refused}},
+		"neither has a connection": {
+			first: fakeLender{delay: never}, spare: fakeLender{err: refused},
 			wantErrs: []error{refused, context.DeadlineExceeded},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(c.timeout, time.Hour))
 				defer cancel()
-				c.first.name, c.spare.name, c.first.began = "first", "spare", time.Now()
+				c.first.name, c.spare.name = "first", "spare"
 				var givenBack string
-				got, err := ConnForRenewal(ctx, c.first, c.spare, func(conn string) { givenBack = conn })
+				got, err := ConnForRenewal(ForRenewal(ctx), c.first, c.spare, func(conn string) { givenBack = conn })
 				for _, want := range c.wantErrs {
 					require.ErrorIs(t, err, want)
 				}

@@ -65,16 +65,16 @@ func (l *leader) crowd(callers int) (answered *atomic.Int64) {
 // runRenewals tests that the other requests of a Locker cannot starve its renewals.
 func runRenewals(t *testing.T, addr string, open OpenLease) {
 	t.Run("RenewalsOvertakeOtherRequests", func(t *testing.T) {
-		const callers = 400
+		const callers = 1000
 		l := newLeader(t, testserver.NewProxy(t, addr), open)
-		l.proxy.Delay(testserver.ToClient, 20*time.Millisecond, 0)
+		l.proxy.Delay(testserver.ToClient, 100*time.Millisecond, 0)
 		answered := l.crowd(callers)
 		testlock.Eventually(t, func() bool { return answered.Load() > 8 }, "the pool is busy")
 		before := answered.Load()
-		for range 10 { // one could be lucky, because database/sql serves in random order
+		for range 3 { // one could be lucky, because database/sql serves in random order
 			l.renew()
 		}
-		require.Less(t, answered.Load()-before, int64(2*callers))
+		require.Less(t, answered.Load()-before, int64(callers/2))
 	})
 	t.Run("RenewsWhileAllFourConnectionsAreSilent", func(t *testing.T) {
 		silent := testserver.NewProxy(t, addr)
@@ -87,26 +87,21 @@ func runRenewals(t *testing.T, addr string, open OpenLease) {
 		l.renew()
 		require.Zero(t, answered.Load(), "the renewal has waited until a login gave up")
 	})
-	t.Run("ARenewalBesideAnIdlePoolOpensNoConnection", func(t *testing.T) {
-		l := newLeader(t, testserver.NewProxy(t, addr), open)
-		l.renew()
-		require.Equal(t, 1, l.proxy.Conns())
-	})
 	for name, fault := range map[string]func(*testserver.Proxy){
 		"Refused": (*testserver.Proxy).Cut,
 		"Silent":  func(p *testserver.Proxy) { p.Freeze(testserver.Both) },
 	} {
 		t.Run("ARenewalBesideABusyPoolOutlivesA"+name+"Login", func(t *testing.T) {
-			l, broken := newLeader(t, testserver.NewProxy(t, addr), open), testserver.NewProxy(t, addr)
-			l.proxy.Delay(testserver.ToClient, 10*time.Millisecond, 0)
-			answered := l.crowd(16)
-			testlock.Eventually(t, func() bool {
-				return l.proxy.Conns() == sqlkit.OwnConnections && answered.Load() > 32
-			}, "four connections are busy")
+			first, broken := testserver.NewProxy(t, addr), testserver.NewProxy(t, addr)
+			l := newLeader(t, testserver.NewProxy(t, first.Addr()), open)
+			first.Freeze(testserver.Both)
+			l.crowd(sqlkit.OwnConnections)
+			testlock.Eventually(t, func() bool { return first.Conns() == sqlkit.OwnConnections }, "the pool is full")
 			fault(broken)
 			defer broken.Heal()
 			l.proxy.RetargetNew(broken.Addr())
 			defer l.proxy.RetargetNew(addr)
+			defer time.AfterFunc(1500*time.Millisecond, first.Heal).Stop() // after it has asked the spare pool
 			l.renew()
 		})
 	}
