@@ -15,9 +15,10 @@ type renewalKey struct{}
 
 // ForRenewal returns a ctx whose requests may use the spare pool. They do so once a tenth of the
 // time of ctx has passed, or a second at most. Until then the first pool gets its chance, so a
-// healthy Locker opens no spare connection, and takes none that the first pool is about to open.
-// We cannot ask instead whether that pool is starving: it also looks full while it logs in, or
-// serves a batch of renewals.
+// quick batch opens no spare connection, and takes none that the first pool is about to open. The
+// rest of a longer batch, as on MySQL with many locks, asks both pools at once. We cannot ask
+// instead whether that pool is starving: it also looks full while it logs in, or serves a batch of
+// renewals.
 func ForRenewal(ctx context.Context) context.Context {
 	patience := time.Second
 	if deadline, has := ctx.Deadline(); has {
