@@ -3,6 +3,7 @@ package mysql
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"iter"
 	"time"
 
@@ -36,7 +37,7 @@ ORDER BY lock_key LIMIT 1 OFFSET $limit`
 
 	// pageSQL returns the leases after $key, up to the only one of $keys, whose label begins with
 	// $label. Rows may have come since pageEndSQL, so its limit must never be reached.
-	pageSQL statement = `SELECT LOWER(HEX(lock_key)), name, lease_token, expires_at - ` + clock + `, ttl,
+	pageSQL statement = `SELECT lock_key, name, lease_token, expires_at - ` + clock + `, ttl,
  holder, LENGTH(queue) DIV 33
 FROM $locks WHERE lock_key > $key AND lock_key <= $keys AND owner IS NOT NULL
  AND expires_at > ` + clock + ` AND LOCATE($label, CAST(name AS BINARY)) = 1
@@ -76,10 +77,10 @@ func (d *leases) page(ctx context.Context, after, end sqlkit.Key, keyPrefix stri
 	err = d.pool.run(ctx, func(q querier) error {
 		entries = nil
 		return eachRow(ctx, q, text, func(rows *sql.Rows) error {
-			var hexKey, label string
+			var key, label string
 			var left, ttl int64
 			e := fencelock.Entry{Status: fencelock.Status{Held: true}}
-			if scanErr := rows.Scan(&hexKey, &label, &e.Token, &left, &ttl, &e.Holder, &e.Waiters); scanErr != nil {
+			if scanErr := rows.Scan(&key, &label, &e.Token, &left, &ttl, &e.Holder, &e.Waiters); scanErr != nil {
 				return scanErr
 			}
 			if ttl > 0 { // more is left only if the server's clock was set back
@@ -87,7 +88,7 @@ func (d *leases) page(ctx context.Context, after, end sqlkit.Key, keyPrefix stri
 			}
 			e.Since, e.For = time.UnixMicro(int64(e.Token)), time.Duration(left)*time.Microsecond
 			var matches bool
-			if e.Name, e.Shortened, matches = sqlkit.FromLabel(label, hexKey, keyPrefix); matches {
+			if e.Name, e.Shortened, matches = sqlkit.FromLabel(label, hex.EncodeToString([]byte(key)), keyPrefix); matches {
 				entries = append(entries, e)
 			}
 			return nil

@@ -46,6 +46,16 @@ func TestListSaysWhatStatusSays(t *testing.T) {
 	release(t, testlock.Receive(t, next))
 }
 
+func TestListWorksWithABinaryCollation(t *testing.T) {
+	t.Parallel()
+	l := open(t, mysql.NewLease, dial(t, database(t).DSN(), params("collation=binary")))
+	acquire(t, l, "n", fencelock.TTL(time.Hour))
+	entries := listed(t, l, "")
+	require.Len(t, entries, 1)
+	require.Equal(t, "n", entries[0].Name)
+	require.False(t, entries[0].Shortened)
+}
+
 func TestListPagesThroughTheTable(t *testing.T) {
 	t.Parallel()
 	s := database(t)
