@@ -48,7 +48,7 @@ func list(ctx context.Context, c *cli.Command, out *output, ops operands) error 
 	switch {
 	case err == nil:
 		if empty {
-			explainEmptyList(out, beginning)
+			explainEmptyList(c, out, beginning)
 		}
 		return nil
 	case errors.Is(err, errors.ErrUnsupported):
@@ -59,12 +59,18 @@ func list(ctx context.Context, c *cli.Command, out *output, ops operands) error 
 	return refusal(err)
 }
 
-// explainEmptyList gives a hint if the beginning was probably meant as something else.
-func explainEmptyList(out *output, beginning string) {
-	if i := strings.IndexAny(beginning, "*?%["); i >= 0 {
+// explainEmptyList gives a hint if an argument was probably meant as something else.
+func explainEmptyList(c *cli.Command, out *output, beginning string) {
+	switch i, prefix := strings.IndexAny(beginning, "*?%["), c.String("prefix"); {
+	case out.dash != nil:
+		out.warn(out.dash)
+	case i >= 0 && out.hide(beginning) == beginning: // a part of a secret would not be masked
 		out.warn(fmt.Errorf("no held lock begins with %q; no character is a wildcard, so try %q", beginning, beginning[:i]))
-	} else if out.json && beginning == "true" {
+	case out.json && beginning == "true":
 		out.warn(errors.New(`no held lock begins with "true"; --json takes no value`))
+	case beginning == "" && prefix != "" && c.IsSet("prefix"):
+		out.warn(fmt.Errorf("no lock is held under the prefix %q; --prefix is the namespace, "+
+			"so to filter by name, write: fencelock list %[1]q", prefix))
 	}
 }
 
