@@ -155,8 +155,34 @@ func RunLoad(t *testing.T, addr string, open OpenLease) {
 			})
 		})
 	}
+	spells.Go(func() {
+		t.Run("QuietLeadersKeepOneConnectionOnASlowServer", func(t *testing.T) {
+			runQuietLeaders(t, testserver.NewProxy(t, addr), open)
+		})
+	})
 	spell(200*time.Millisecond, 50)
 	for range 4 { // one Locker could be lucky, because database/sql serves in random order
 		spell(time.Second, 20)
 	}
+}
+
+// runQuietLeaders lets the pool's ping of an idle connection take longer than a renewal waits
+// before it hedges.
+func runQuietLeaders(t *testing.T, proxy *testserver.Proxy, open OpenLease) {
+	const leaders = 30
+	var renewed atomic.Int64
+	count := fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+		if e.Kind == fencelock.EventRenew && e.Err == nil {
+			renewed.Add(1)
+		}
+	})
+	for i := range leaders {
+		l, err := open(proxy.Addr(), fencelock.TTL(45*time.Second), count)
+		testlock.Acquire(t, testlock.Open(t, l, err), fmt.Sprint(t.Name(), i))
+	}
+	proxy.Delay(testserver.ToClient, 1200*time.Millisecond, 0)
+	defer proxy.Delay(testserver.ToClient, 0, 0)
+	require.Eventually(t, func() bool { return renewed.Load() >= 2*leaders },
+		2*time.Minute, 100*time.Millisecond, "each lock is renewed twice")
+	require.Equal(t, leaders, proxy.Conns())
 }
