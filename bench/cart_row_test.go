@@ -1,7 +1,6 @@
 package main
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -16,8 +15,7 @@ func TestRoundTripsOfAJobOnOneRowAreCounted(t *testing.T) {
 		"fencelock/pg.NewLease":         8,
 		"fencelock/pg.NewLease" + inRow: 6,
 	} {
-		i := slices.IndexFunc(contenders, func(c contender) bool { return c.who == who })
-		open := func(addrs []string) (locker, error) { return contenders[i].openCartJob(addrs, 1) }
+		open := func(addrs []string) (locker, error) { return named(who).openCartJob(addrs, 1) }
 		if got, err := m.roundTripsOf("pg", open); err != nil || got != want {
 			t.Errorf("%s: got %v and %v, want %v", who, got, err, want)
 		}

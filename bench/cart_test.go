@@ -24,7 +24,7 @@ func testCartsSell(t *testing.T, articles int) {
 			continue
 		}
 		t.Run(c.who, func(t *testing.T) {
-			addrs, sold := []string{redis.Addr()}, func() int { return soldOnRedis(redis) }
+			addrs, sold := []string{redis.Addr()}, func() int { return sumOfKeys(redis, "*:sold") }
 			if c.kind == "pg" {
 				if testing.Short() {
 					t.Skip("starts a server")
@@ -51,13 +51,6 @@ func testCartsSell(t *testing.T, articles int) {
 			}
 		})
 	}
-}
-
-func soldOnRedis(server *testserver.Redis) int {
-	const sum = `local n = 0
-		for _, key in ipairs(redis.call('KEYS', '*:sold')) do n = n + redis.call('GET', key) end
-		return n`
-	return int(server.Do("EVAL", sum, "0").(int64))
 }
 
 func soldOnPG(t *testing.T, addrs []string) (sold int) {

@@ -3,9 +3,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-
-	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 const (
@@ -22,43 +19,24 @@ const (
 // It is the peer in cart, which has no safe lease.
 //
 // In cart, its release waits for the disk and ours does not, which favours us. The lease table in
-// pods is a tokenTable. On PostgreSQL, each of its refused polls locks the row and waits for the
-// disk, which can favour us, too.
-type leaseTable struct {
-	acquire, release string // their parameters are the name and the owner
-	exec             func(ctx context.Context, statement, name, owner string) (rows int64, err error)
-	close            func() error
-}
-
-func pgLeaseTable(p *pgxpool.Pool) leaseTable {
-	return leaseTable{
-		acquire: `INSERT INTO leases VALUES ($1, $2, now() + interval '30 s')
-			ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, expires = excluded.expires
-			WHERE leases.expires < now()`,
-		release: `DELETE FROM leases WHERE name = $1 AND owner = $2`,
-		exec: func(ctx context.Context, statement, name, owner string) (int64, error) {
-			tag, execErr := p.Exec(ctx, statement, name, owner)
-			return tag.RowsAffected(), execErr
-		},
-		close: func() error { p.Close(); return nil },
-	}
-}
+// pods and mixed is a tokenTable. On PostgreSQL, each of its refused polls locks the row and waits
+// for the disk, which can favour us, too.
+type leaseTable struct{ pgxStore }
 
 func (t leaseTable) Lock(ctx context.Context, name string) (func(context.Context) error, error) {
+	const (
+		acquire = `INSERT INTO leases VALUES ($1, $2, now() + interval '30 s')
+			ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, expires = excluded.expires
+			WHERE leases.expires < now()`
+		release = `DELETE FROM leases WHERE name = $1 AND owner = $2`
+	)
 	owner := rand.Text()
-	if err := poll(ctx, func(ctx context.Context) (bool, error) {
-		rows, err := t.exec(ctx, t.acquire, name, owner)
-		return rows > 0, err
-	}); err != nil {
-		return nil, err
-	}
+	err := poll(ctx, func(ctx context.Context) (bool, error) {
+		tag, execErr := t.pool.Exec(ctx, acquire, name, owner)
+		return tag.RowsAffected() > 0, execErr
+	})
 	return func(ctx context.Context) error {
-		rows, err := t.exec(ctx, t.release, name, owner)
-		if err == nil && rows == 0 {
-			err = errors.New("the lease was lost before its release")
-		}
-		return err
-	}, nil
+		tag, execErr := t.pool.Exec(ctx, release, name, owner)
+		return oneRow(tag.RowsAffected(), execErr)
+	}, err
 }
-
-func (t leaseTable) Close() error { return t.close() }

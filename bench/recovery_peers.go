@@ -60,11 +60,10 @@ func serveMySQLTable(_ context.Context, addrs []string) (handler, error) {
 		acquire = `INSERT INTO leases VALUES (?, ?, UTC_TIMESTAMP(3) + INTERVAL 30 SECOND)`
 		release = `DELETE FROM leases WHERE name = ? AND owner = ?`
 	)
-	db, err := openMySQL(addrs)
+	db, err := mysqlPool(servicePool).open(addrs)
 	if err != nil {
 		return handler{}, err
 	}
-	db.SetMaxOpenConns(servicePool)
 	exec := func(statement string) leaseRequest {
 		return func(ctx context.Context, names []string, owner string) error {
 			return oneRow(rowsAffected(db.ExecContext(ctx, statement, names[0], owner)))
@@ -140,11 +139,10 @@ func serveSessionLock(_ context.Context, addrs []string) (handler, error) {
 
 // serveGetLock is serveSessionLock for MySQL. The names are new, so GET_LOCK grants each at once.
 func serveGetLock(_ context.Context, addrs []string) (handler, error) {
-	db, openErr := openMySQL(addrs)
+	db, openErr := mysqlPool(servicePool).open(addrs)
 	if openErr != nil {
 		return handler{}, openErr
 	}
-	db.SetMaxOpenConns(servicePool)
 	return handler{job: func(ctx context.Context, names []string) error {
 		c, err := db.Conn(ctx)
 		if err != nil {

@@ -106,43 +106,42 @@ func ourHandler(l fencelock.Locker, work func(context.Context) error) handler {
 	}}
 }
 
-func servePG(ctx context.Context, addrs []string) (handler, error) {
+func servePG(_ context.Context, addrs []string) (handler, error) {
 	p, err := poolOf(addrs, servicePool)
 	if err != nil {
 		return handler{}, err
 	}
 	l, err := pg.NewLease(p)
-	return ourHandler(l, p.Ping), errors.Join(err, pg.Migrate(ctx, p))
+	return ourHandler(l, p.Ping), err
 }
 
-func servePGAdvisory(ctx context.Context, addrs []string) (handler, error) {
+func servePGAdvisory(_ context.Context, addrs []string) (handler, error) {
 	p, err := poolOf(addrs, servicePool)
 	if err != nil {
 		return handler{}, err
 	}
 	l, err := pg.NewAdvisory(p)
-	return ourHandler(l, p.Ping), errors.Join(err, pg.Migrate(ctx, p))
+	return ourHandler(l, p.Ping), err
 }
 
-func servePgsql(ctx context.Context, addrs []string) (handler, error) {
+func servePgsql(_ context.Context, addrs []string) (handler, error) {
 	db, err := openPgsql(addrs)
 	if err != nil {
 		return handler{}, err
 	}
 	db.SetMaxOpenConns(servicePool)
 	l, err := pgsql.NewLease(db, schema)
-	return ourHandler(l, db.PingContext), errors.Join(err, pgsql.Migrate(ctx, db, schema))
+	return ourHandler(l, db.PingContext), err
 }
 
 func serveMySQL(create func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error)) openHandler {
-	return func(ctx context.Context, addrs []string) (handler, error) {
-		db, err := openMySQL(addrs)
+	return func(_ context.Context, addrs []string) (handler, error) {
+		db, err := mysqlPool(servicePool).open(addrs)
 		if err != nil {
 			return handler{}, err
 		}
-		db.SetMaxOpenConns(servicePool)
 		l, err := create(db)
-		return ourHandler(l, db.PingContext), errors.Join(err, mysql.Migrate(ctx, db))
+		return ourHandler(l, db.PingContext), err
 	}
 }
 
@@ -176,12 +175,9 @@ func serveMongo(_ context.Context, addrs []string) (handler, error) {
 
 func (c collection) ping(ctx context.Context) error { return c.Database().Client().Ping(ctx, nil) }
 
-func serveWithTxLock(ctx context.Context, addrs []string) (handler, error) {
+func serveWithTxLock(_ context.Context, addrs []string) (handler, error) {
 	p, err := poolOf(addrs, servicePool)
-	if err != nil {
-		return handler{}, err
-	}
 	return handler{job: func(ctx context.Context, names []string) error {
 		return pg.WithTxLock(ctx, p, names[0], func(tx pgx.Tx) error { return tx.Conn().Ping(ctx) })
-	}}, pg.Migrate(ctx, p)
+	}}, err
 }
