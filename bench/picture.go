@@ -7,9 +7,9 @@ import (
 
 // This file says what the picture of docs/performance.md shows, and svg.go draws it.
 
-// chart has a line for each comparison, and two panels side by side.
+// chart has a line for each comparison, and its panels side by side.
 type chart struct {
-	panels [2]panel
+	panels []panel
 	lines  []line
 }
 
@@ -28,6 +28,10 @@ type detail struct {
 var (
 	ourRate = detail{"our jobs/s", func(us, _ row) string { return fmt.Sprintf("%.0f", us.Locks) }}
 
+	medianTimes = detail{"median job †", func(us, them row) string {
+		return fmt.Sprintf("%.0f / %.0f ms", us.P50/1000, them.P50/1000)
+	}}
+
 	longestWaits = detail{"longest wait †", func(us, them row) string {
 		return fmt.Sprintf("%.0f / %.0f ms", longest.of(us), longest.of(them))
 	}}
@@ -36,7 +40,7 @@ var (
 // line compares us with a peer in each panel.
 type line struct {
 	ours, peer string // the labels
-	dots       [2]goal
+	dots       []goal
 }
 
 // rate returns the comparison of two rates, without a limit.
@@ -45,16 +49,20 @@ func rate(workload, ours, against string) goal {
 }
 
 func oneName(label, peerLabel, ours, against string) line {
-	return line{label, peerLabel, [2]goal{rate("service", ours, against), rate("pods", ours, against)}}
+	return line{label, peerLabel, []goal{rate("service", ours, against), rate("pods", ours, against)}}
+}
+
+func inMixed(label, peerLabel, ours, against string) line {
+	return line{label, peerLabel, []goal{{workload: "mixed", ours: ours, against: against, figure: locks}}}
 }
 
 func severalNames(n int, label, peerLabel, ours, against string) line {
 	return line{fmt.Sprintf("%s, %d names", label, n), peerLabel, cartDots(n, ours, against)}
 }
 
-func cartDots(articles int, ours, against string) [2]goal {
+func cartDots(articles int, ours, against string) []goal {
 	alone := fmt.Sprint("cart-", articles)
-	return [2]goal{rate(alone, ours, against), rate(alone+"x16", ours, against)}
+	return []goal{rate(alone, ours, against), rate(alone+"x16", ours, against)}
 }
 
 // The labels of peers that stand on several lines.
@@ -68,9 +76,21 @@ const (
 )
 
 var charts = []chart{{
-	[2]panel{{"service: 16 goroutines", ourRate}, {"pods: one busy name", longestWaits}},
+	[]panel{{"mixed: 200 goroutines", medianTimes}},
 	[]line{
-		{"redis", "redislock *", [2]goal{rate("service", "redis", safeRedislock), rate("pods", "redis", bestPeer)}},
+		inMixed("redis", "redislock", ourRedisClient, safeRedislock),
+		inMixed("pg.WithTxLock", advisoryLabel, "fencelock/pg.WithTxLock", xactByHand),
+		inMixed("mysql.WithTxLock", rowLabel, ourWithTxLock16, peerRowLock16),
+		inMixed("mysql.TxLock", rowLabel, ourTxLock16, peerRowLock16),
+		inMixed("pg.OpenLease", tableLabel, ourOwnPool, peerOnePool),
+		inMixed("mysql.OpenLease", tableLabel, ourMySQLOwnPool, peerMySQLOnePool),
+		inMixed("mysql.OpenLease ‡", tableLabel, ourMySQLOwnPool+inRow, peerMySQLOnePool),
+		inMixed("etcd", "concurrency.Mutex", ourEtcdClient, safeMutex),
+	},
+}, {
+	[]panel{{"service: 16 goroutines", ourRate}, {"pods: one busy name", longestWaits}},
+	[]line{
+		{"redis", "redislock *", []goal{rate("service", "redis", safeRedislock), rate("pods", "redis", bestPeer)}},
 		oneName("redis", "two scripts", "redis", safeRedisLua),
 		oneName("redlock, 3 nodes", "redsync"+unfenced, "redlock-3", bestPeer),
 		oneName("pg.WithTxLock", advisoryLabel, "pg.WithTxLock", xactByHand),
@@ -85,7 +105,7 @@ var charts = []chart{{
 		oneName("zk", "go-zookeeper"+unfenced, "zk", bestPeer),
 	},
 }, {
-	[2]panel{{"cart: 1 goroutine", ourRate}, {"cart: 16 goroutines", ourRate}},
+	[]panel{{"cart: 1 goroutine", ourRate}, {"cart: 16 goroutines", ourRate}},
 	[]line{
 		severalNames(5, "redis", "redislock"+unfenced, "redis", "redislock"),
 		severalNames(20, "redis", "redislock"+unfenced, "redis", "redislock"),
@@ -110,7 +130,7 @@ func isPictured(w workload, c contender) bool {
 	var dots []goal
 	for _, ch := range charts {
 		for _, l := range ch.lines {
-			dots = append(dots, l.dots[:]...)
+			dots = append(dots, l.dots...)
 		}
 	}
 	return slices.ContainsFunc(dots, func(g goal) bool { return g.needs(w, c) })
