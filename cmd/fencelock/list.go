@@ -68,9 +68,9 @@ func explainEmptyList(c *cli.Command, out *output, beginning string) {
 		out.warn(fmt.Errorf("no held lock begins with %q; no character is a wildcard, so try %q", beginning, beginning[:i]))
 	case out.json && beginning == "true":
 		out.warn(errors.New(`no held lock begins with "true"; --json takes no value`))
-	case beginning == "" && prefix != "" && c.IsSet("prefix"):
+	case beginning == "" && prefix != "" && prefix != defPrefix:
 		out.warn(fmt.Errorf("no lock is held under the prefix %q; --prefix is the namespace, "+
-			"so to filter by name, write: fencelock list %[1]q", prefix))
+			"so if you meant to filter by name, write: fencelock list %q", prefix, strings.TrimRight(prefix, "*%")))
 	}
 }
 
