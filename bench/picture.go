@@ -81,7 +81,7 @@ var charts = []chart{{
 		inMixed("redis", "redislock", ourRedisClient, safeRedislock),
 		inMixed("pg.WithTxLock", advisoryLabel, "fencelock/pg.WithTxLock", xactByHand),
 		inMixed("mysql.WithTxLock", rowLabel, ourWithTxLock16, peerRowLock16),
-		inMixed("mysql.TxLock", rowLabel, ourTxLock16, peerRowLock16),
+		inMixed("mysql.TxLock + mutex", rowLabel, ourTxLock16, peerRowLock16),
 		inMixed("pg.OpenLease", tableLabel, ourOwnPool, peerOnePool),
 		inMixed("mysql.OpenLease", tableLabel, ourMySQLOwnPool, peerMySQLOnePool),
 		inMixed("mysql.OpenLease ‡", tableLabel, ourMySQLOwnPool+inRow, peerMySQLOnePool),
