@@ -96,3 +96,19 @@ func TestSessionLocksSayWhatToUseInsteadOfList(t *testing.T) {
 		require.ErrorIs(t, last, errors.ErrUnsupported)
 	}
 }
+
+// A row that is left out would look like a lock that nobody holds.
+func TestListFailsAtARowThatItCannotRead(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	l := open(t, mysql.NewLease, dial(t, s.DSN()))
+	acquire(t, l, "n", fencelock.TTL(time.Hour))
+	s.Exec("ALTER TABLE fencelock_locks MODIFY ttl BIGINT NULL")
+	s.Exec("UPDATE fencelock_locks SET ttl = NULL")
+	defer s.Exec("UPDATE fencelock_locks SET ttl = 0") // for the release
+	var last error
+	for _, last = range l.List(long(t), "") {
+		require.ErrorContains(t, last, "NULL")
+	}
+	require.Error(t, last)
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/option"
 )
 
@@ -147,5 +148,26 @@ func TestAWaitIsOverOnceItsTimerHasFired(t *testing.T) {
 		})}
 		<-fired
 		require.ErrorIs(t, w.newAttempt(ctx, nil, false).EndWait(), context.Canceled)
+	})
+}
+
+// A statement that outlasts the call has to be cancelled, which costs the connection.
+func TestAWaitInTheServerEndsWithTheRestOfWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const wait, spent = 10 * time.Second, 3 * time.Second
+		began := time.Now()
+		attempts := 0
+		c := newTxWait(func(ctx context.Context, a TxAttempt) error {
+			if attempts++; attempts == 1 {
+				require.NoError(t, backoff.Sleep(ctx, spent))
+				return &Refusal{Obstacle: Locked, Held: "a"}
+			}
+			require.False(t, a.Try)
+			require.Equal(t, wait-time.Since(began), a.Limit)
+			return a.EndWait()
+		})
+		limitWait(&c, wait)
+		require.NoError(t, c.Run(t.Context()))
+		require.Equal(t, 2, attempts)
 	})
 }
