@@ -84,7 +84,7 @@ func appearance(cmd goredis.Cmder) string {
 // sentByTheClient reports whether the client sends cmd by itself, to log in or to find a node.
 func sentByTheClient(cmd goredis.Cmder) bool {
 	return cmd.Name() == "hello" && len(cmd.Args()) > 1 ||
-		slices.Contains([]string{"client", "command", "cluster slots"}, commandName(cmd))
+		slices.Contains([]string{"client", "command", "cluster slots", "cluster shards"}, commandName(cmd))
 }
 
 // comparing is a hook that compares each command with that of the client's own method.
