@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/fencelock/fencelock => ..
 
 require (
-	github.com/fencelock/fencelock v0.0.0-20270103163330-41c28f74f1d2
+	github.com/fencelock/fencelock v0.0.0-20270104082415-8e7dc35460d7
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
 	github.com/redis/go-redis/v9 v9.7.3
