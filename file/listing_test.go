@@ -43,6 +43,27 @@ func TestCallIsStaleEvenIfListingsMissTheGreaterToken(t *testing.T) {
 	}
 }
 
+// The greater token has removed the draft, and that refuses the call.
+func TestCallIsRefusedEvenIfItsFirstListingMissesTheGreaterToken(t *testing.T) {
+	for name, call := range callsWithToken1(t) {
+		t.Run(name, func(t *testing.T) {
+			path := newPath(t)
+			overtaken := false
+			file.AfterListing(t, func(found []os.DirEntry) []os.DirEntry {
+				if overtaken {
+					return found
+				}
+				overtaken = true
+				require.NoError(t, files.Replace(t.Context(), path, 2, text("new")))
+				return nil
+			})
+
+			require.Equal(t, &fencelock.StaleError{Name: path, Have: 1, Want: 2}, call(files, path))
+			require.Equal(t, "new", read(t, path))
+		})
+	}
+}
+
 // ErrStale would blame another holder, and hide that something deletes the entries of the fence.
 func TestDraftThatAnotherProgramRemovesIsNotReportedAsStale(t *testing.T) {
 	for name, call := range callsWithToken1(t) {
