@@ -20,7 +20,7 @@ func TestPairsOfSessionLocks(t *testing.T) {
 		testpairs.NoTokenYet,
 		testpairs.TokenOfPreviousGrant,
 		testpairs.Allow("Locker.Break", `^B takes \| A breaks \| B releases, B2 takes \| D sees: nobody, D takes, B2 releases: lost,`),
-		testpairs.Allow("maxBreakTries", `\| A breaks: [^|]*cannot find the session[^|]*\|[^|]*(takes|wakes)[^,|]*\|`),
+		testpairs.BreakGivesUp,
 	}
 	heldByPrune := testpairs.Allow("Prune", `\| A prunes \| C takes[^,|]*: held|\| A2 takes[^|]*: held \| C prunes \|`)
 	t.Run("advisory", func(t *testing.T) { pairs(t, "advisory", allowed...) })

@@ -8,6 +8,9 @@ type Exception struct {
 	comment  string
 	pattern  *regexp.Regexp
 	onlyView bool
+
+	// onlyError, if it is set, matches the error of a step. See isRightWithout for the rest.
+	onlyError *regexp.Regexp
 }
 
 // Allow allows the stories that match pattern. That exempts the whole trial, so it must be narrow.
@@ -48,6 +51,16 @@ var (
 	// TokenOfPreviousGrant is for the session locks of SQL.
 	TokenOfPreviousGrant = AllowView("Status.Token",
 		`\| A2 (takes|shares|wakes)[^|]*\| C sees: (1 sharing )?B(,| \|)|\| A (sees|lists): B \|[^|]*(2|C) (takes|wakes)[^,|]*\|`)
+
+	// BreakGivesUp lets Break fail while the next holder of a session lock is held back before it
+	// stores its token. Break can use up its tries before the trial lets that holder go on.
+	BreakGivesUp = Exception{
+		comment: "Locker.Break",
+		pattern: regexp.MustCompile(`\| A breaks: [^|]*\|[^|]*(takes|wakes)[^,|]*\||` +
+			`\| A2 (takes|shares|wakes) \| C sees: (1 sharing )?B, C breaks that: `),
+		onlyError: regexp.MustCompile(`: fencelock: break "x": [^|]*cannot find the session` +
+			`[^|]*look for it in (SHOW PROCESSLIST|pg_locks)`),
+	}
 
 	// CountOfReaders is for a backend that counts the readers and reads their token in two requests.
 	CountOfReaders = AllowView("Status.Shared", `^B shares \| A (sees|lists): \d sharing \w+ \| C shares with MinToken \|`)

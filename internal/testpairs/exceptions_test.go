@@ -24,3 +24,35 @@ func TestAnAllowedViewHidesNoWrongBreak(t *testing.T) {
 		require.Equal(t, allowed, p.isAllowed(story), story)
 	}
 }
+
+func TestABreakThatGivesUpHidesNoOtherFault(t *testing.T) {
+	const (
+		givesUp = `: fencelock: break "x": we cannot find the session; look for it in pg_locks`
+		byA     = "B takes | A breaks"
+		cHolds  = " | B releases, C takes | D sees: C, D takes: held"
+		cLoses  = " | B releases, C takes | D sees: nobody, D takes"
+		byC     = "B takes, B releases | A2 takes | C sees: "
+		stays   = " | D sees: A2"
+		ends    = " | D sees: nobody"
+	)
+	endsLockOfC := Allow("this test", `A breaks \| B releases, C takes \| D sees: nobody`)
+	exceptions := []Exception{TokenOfPreviousGrant, BreakGivesUp, endsLockOfC}
+	p := pair{
+		world: &world{t: t, Backend: Backend{Allowed: exceptions}},
+		serial: []string{
+			byA + cHolds,
+			byC + "nobody, C breaks that: nothing" + stays,
+			byC + "A2, C breaks that" + ends,
+		},
+	}
+	for story, allowed := range map[string]bool{
+		byA + givesUp + cHolds:                     true,
+		byA + givesUp + cLoses:                     false,
+		byA + ": another error" + cHolds:           false,
+		byC + "B, C breaks that" + givesUp + stays: true,
+		byC + "B, C breaks that" + givesUp + ends:  false,
+		byC + "A2, C breaks that" + givesUp + ends: false,
+	} {
+		require.Equal(t, allowed, p.isAllowed(story), story)
+	}
+}

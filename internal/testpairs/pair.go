@@ -2,6 +2,7 @@ package testpairs
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -61,14 +62,30 @@ func (p *pair) isSerial(story string) bool {
 
 // isAllowed reports whether an exception allows a story for which isSerial has reported false.
 func (p *pair) isAllowed(story string) bool {
-	restIsSerial := slices.ContainsFunc(p.serial, func(s string) bool { return withoutView(s) == withoutView(story) })
+	restIsSerial := p.isSerialWithoutView(story)
 	for _, e := range p.Allowed {
+		if e.onlyError != nil && !p.isRightWithout(e.onlyError, story) {
+			continue
+		}
 		if e.pattern.MatchString(story) && (restIsSerial || !e.onlyView) {
 			p.t.Logf("allowed by the comment of %s: %s", e.comment, story)
 			return true
 		}
 	}
 	return false
+}
+
+// isRightWithout reports whether story has the error, and without it would be serial, except for a
+// view that is allowed. No other exception applies, because a call that failed must do no harm.
+func (p *pair) isRightWithout(errorText *regexp.Regexp, story string) bool {
+	rest := errorText.ReplaceAllString(story, "")
+	allowsView := func(e Exception) bool { return e.onlyView && e.pattern.MatchString(rest) }
+	return rest != story && (slices.Contains(p.serial, rest) ||
+		p.isSerialWithoutView(rest) && slices.ContainsFunc(p.Allowed, allowsView))
+}
+
+func (p *pair) isSerialWithoutView(story string) bool {
+	return slices.ContainsFunc(p.serial, func(s string) bool { return withoutView(s) == withoutView(story) })
 }
 
 // patience is how long a call may wait for one that is held back, which then goes on. If only a
