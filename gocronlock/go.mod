@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/fencelock/fencelock => ..
 
 require (
-	github.com/fencelock/fencelock v0.0.0-20270104082624-6eb1da9b3ae5
+	github.com/fencelock/fencelock v0.0.0-20270104111029-bfd0b252662e
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
 	github.com/redis/go-redis/v9 v9.7.3
