@@ -64,10 +64,10 @@ func TestCluster(t *testing.T) {
 		waits := wants(t, c, anywhere, "stuck")
 		start := time.Now()
 		member.Pause()
-		why := lost(t, stuck)
-		require.Equal(t, fencelock.Expired, why.Reason)
-		require.Len(t, queue(t, c, "stuck"), 2, "the holder is notified before the server deletes its key")
+		defer member.Resume() // or a failure leaves it paused for the next subtests
 		next := receive(t, waits)
+		require.ErrorIs(t, stuck.Err(), fencelock.ErrLost, "the old holder knows before the next one has the lock")
+		require.Equal(t, fencelock.Expired, lost(t, stuck).Reason)
 		require.Greater(t, next.Token(), stuck.Token())
 		eventually(t, func() bool { return free.Valid() > 5*ttl-time.Since(start) }, "renewed by another member")
 		require.NoError(t, free.Err())

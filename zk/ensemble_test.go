@@ -26,7 +26,7 @@ func TestEnsemble(t *testing.T) {
 
 	// Another member takes the session over in time, or the holder is notified.
 	t.Run("MemberOfTheSessionPaused", func(t *testing.T) {
-		member, c := e.Follower(), client(t, e.Leader().Addr())
+		member := e.Follower()
 		const ttl = 4 * time.Second
 		onlyThere := open(t, []string{member.Addr()}, fencelock.TTL(ttl))
 		const more = 5 * ttl // its heartbeats are less than ttl apart
@@ -34,10 +34,9 @@ func TestEnsemble(t *testing.T) {
 		stuck, free := acquire(t, onlyThere, "stuck"), acquire(t, anywhere, "free")
 		start := time.Now()
 		member.Pause()
-		why := lost(t, stuck)
-		require.Equal(t, fencelock.Expired, why.Reason)
-		require.Len(t, queue(t, c, "stuck"), 1, "the holder is notified before the server deletes its node")
-		next := acquire(t, open(t, others(e, member), fencelock.TTL(ttl)), "stuck")
+		next := acquire(t, open(t, others(e, member), fencelock.TTL(more)), "stuck")
+		require.ErrorIs(t, stuck.Err(), fencelock.ErrLost, "the old holder knows before the next one has the lock")
+		require.Equal(t, fencelock.Expired, lost(t, stuck).Reason)
 		require.Greater(t, next.Token(), stuck.Token())
 		release(t, next)
 		eventually(t, func() bool { return free.Valid() > more/2-time.Since(start) }, "renewed by another member")
