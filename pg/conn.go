@@ -38,6 +38,7 @@ const watchAfter = 2 * time.Millisecond
 type conn struct {
 	db     *database
 	c      *pgx.Conn
+	hangUp func(context.Context) // of c
 	pid    int64
 	ttl    time.Duration
 	name   string // the application_name, which no other connection ever has
@@ -86,9 +87,9 @@ func (d *database) connect(ctx context.Context, method string, ttl time.Duration
 		}
 		return nil, fmt.Errorf("cannot open a separate connection for the lock: %w", err)
 	}
-	c.c = pc
+	c.c, c.hangUp = pc.Conn, pc.hangUp
 	if err = c.configure(ctx, ttl); err != nil {
-		hangUp(ctx, pc)
+		pc.hangUp(ctx)
 		<-pc.PgConn().CleanupDone()
 		return nil, err
 	}
@@ -206,7 +207,7 @@ func (c *conn) Close(ctx context.Context) error {
 	if c.pooled && !c.c.IsClosed() {
 		c.retract(ctx)
 	}
-	hangUp(ctx, c.c)
+	c.hangUp(ctx)
 	select {
 	case <-c.c.PgConn().CleanupDone():
 	case <-ctx.Done():
@@ -226,9 +227,14 @@ func (c *conn) Close(ctx context.Context) error {
 // hangUp closes a connection at once, even after a statement was cancelled. pgx alone would then read until the server
 // closes its side, for up to 15 seconds. A session that waits for a lock does not do that, so it would stay in the
 // queue.
-func hangUp(ctx context.Context, c *pgx.Conn) {
+func (c *dialed) hangUp(ctx context.Context) {
 	_ = c.Close(ctx) // tells the server, unless a cancelled statement has already closed the connection
 	_ = c.PgConn().Conn().Close()
+	if hook := c.beforeClose; hook != nil {
+		c.beforeClose = nil
+		// The hook has no ctx, so nothing that frees a lock may wait for it. Its return ends the goroutine.
+		go hook(c.Conn)
+	}
 }
 
 // terminateSession ends the process $1 if its application_name is $2, and returns whether it was still

@@ -45,12 +45,12 @@ func (d *database) pooledBySession(ctx context.Context, c *pgx.Conn) (pid int64,
 	if err != nil {
 		return 0, fmt.Errorf("the pool connects through a pooler, and the second connection that we need to find out its pool mode failed: %w", err)
 	}
-	defer hangUp(ctx, other)
+	defer other.hangUp(ctx)
 	for range 2 {
-		if err := exec(ctx, other, "BEGIN"); err != nil {
+		if err := exec(ctx, other.Conn, "BEGIN"); err != nil {
 			return 0, err
 		}
-		its, err := backend(ctx, other)
+		its, err := backend(ctx, other.Conn)
 		if err != nil {
 			return 0, err
 		}
@@ -64,7 +64,7 @@ func (d *database) pooledBySession(ctx context.Context, c *pgx.Conn) (pid int64,
 		if after != before {
 			return 0, errTransactionPooling
 		}
-		if err := exec(ctx, other, "COMMIT"); err != nil {
+		if err := exec(ctx, other.Conn, "COMMIT"); err != nil {
 			return 0, err
 		}
 	}
