@@ -33,10 +33,16 @@ func (c *checker) readOnly(ctx context.Context) (checkup.Answer, error) {
 	return checkup.OK("the server takes writes"), nil
 }
 
-// describeCommits returns what commits wait for, and the slots of standbys that are not connected.
+// describeCommits returns what commits wait for, the slots of standbys that are not connected, and
+// those of senders that pg_stat_replication does not list. Neon's storage has such a sender. A
+// temporary slot is active even without a sender, and so is pg_conflict_detection of PostgreSQL 19.
 const describeCommits = `
 SELECT current_setting('synchronous_standby_names'), current_setting('synchronous_commit') = 'local',
-	coalesce((SELECT string_agg(slot_name, ', ') FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active), '')`
+	coalesce(string_agg(slot_name, ', ') FILTER (WHERE NOT active), ''),
+	coalesce(string_agg(slot_name, ', ')
+		FILTER (WHERE active AND active_pid NOT IN (SELECT pid FROM pg_stat_replication)), '')
+FROM pg_replication_slots
+WHERE slot_type = 'physical' AND NOT temporary AND slot_name <> 'pg_conflict_detection'`
 
 // listSenders returns the name and sync_state of each receiver of WAL, and whether it is a standby.
 // Every role sees them, but their state needs pg_read_all_stats. A base backup confirms no commit.
@@ -103,9 +109,9 @@ func parseStandbyNames(setting string) (listed []string, needed int) {
 }
 
 func (c *checker) failover(ctx context.Context) (checkup.Answer, error) {
-	var setting, absent string
+	var setting, absent, unlisted string
 	var local bool
-	if err := c.row(ctx, describeCommits, nil, &setting, &local, &absent); err != nil {
+	if err := c.row(ctx, describeCommits, nil, &setting, &local, &absent, &unlisted); err != nil {
 		return checkup.Answer{}, err
 	}
 	listed, needed := parseStandbyNames(setting)
@@ -118,9 +124,13 @@ func (c *checker) failover(ctx context.Context) (checkup.Answer, error) {
 	switch spare := len(all.standbys) > 0 && all.confirming > needed; {
 	case err != nil:
 		return checkup.Answer{}, err
-	case all.confirming < needed && !local:
+	case all.confirming+len(strings.Fields(unlisted)) < needed && !local:
 		return checkup.Failure(fmt.Sprintf("every commit hangs, because synchronous_standby_names = '%s' needs %d standbys, and %d are connected", setting, needed, all.confirming),
 			checkup.AskAboutPromotion("standby")+checkup.Steps("docs/postgres.md#a-missing-standby")).SkipTrial(), nil
+	case all.confirming < needed && !local:
+		return checkup.Unknown("commits may wait for the replication slot "+unlisted+
+			", whose sender pg_stat_replication does not list",
+			"look up whether your provider's failover keeps every commit"), nil
 	case len(all.unconfirmed) > 0:
 		return checkup.Warning("commits do not wait for the standby "+strings.Join(all.unconfirmed, ", ")+risk, waitForAll), nil
 	case len(all.standbys) > 0 && local:

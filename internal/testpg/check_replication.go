@@ -161,3 +161,36 @@ func (open Open) takesNoArchiverForAStandby(t *testing.T) {
 	awaitSenders(t, primary, "archiver|async", "barman_receive_wal|async", "walreceiver|sync")
 	testlock.Check(t, l).Require(t, "failover", ok)
 }
+
+// Neon's commits wait for a sender that pg_stat_replication does not list. Here, pg_receivewal plays
+// that sender, and another view hides it.
+func (open Open) triesOutAnUnlistedSender(t *testing.T) {
+	skipIfShort(t)
+	primary := testserver.StartPostgres(t, "allow_system_table_mods=on")
+	createTables(t, primary)
+	primary.Exec(`ALTER VIEW pg_stat_replication RENAME TO senders;
+		CREATE VIEW pg_catalog.pg_stat_replication AS SELECT * FROM senders WHERE false;
+		GRANT SELECT ON pg_stat_replication TO PUBLIC`)
+	primary.Exec("SELECT pg_create_physical_replication_slot('wal_proposer_slot', true)")
+	setSystem(t, primary, "synchronous_standby_names", "walproposer")
+	l := open(t, primary.URL())
+	session, err := pgx.Connect(t.Context(), strings.Replace(primary.URL(), "fencelock@", "postgres@", 1))
+	require.NoError(t, err)
+	defer func() { _ = session.Close(t.Context()) }()
+	_, err = session.Exec(t.Context(), "SELECT pg_create_physical_replication_slot('no_sender', temporary => true)")
+	require.NoError(t, err)
+	testlock.Check(t, l).Require(t, "failover", failure, "hangs") // neither slot has a sender
+
+	program := filepath.Join(filepath.Dir(testserver.PostgresProgram(t)), "pg_receivewal")
+	storage := exec.CommandContext(t.Context(), program, "--synchronous", "--slot=wal_proposer_slot", "--directory", t.TempDir(),
+		"--dbname", strings.Replace(primary.URL(), "fencelock@", "postgres@", 1)+"&application_name=walproposer")
+	require.NoError(t, storage.Start())
+	t.Cleanup(func() { _ = storage.Wait() })
+	testlock.Eventually(t, func() bool { return len(primary.Strings("SELECT FROM senders WHERE sync_state = 'sync'")) == 1 }, "it streams")
+	all := testlock.Check(t, l)
+	all.Require(t, "failover", unknown, "wal_proposer_slot")
+	all.Require(t, "trial", ok)
+
+	setSystem(t, primary, "synchronous_standby_names", "2 (walproposer, missing)")
+	testlock.Check(t, l).Require(t, "failover", failure, "hangs") // one sender cannot stand for two
+}
