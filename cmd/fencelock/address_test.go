@@ -53,6 +53,21 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	require.NotContains(t, stdout, "s3cr")
 }
 
+func TestAMisplacedDSNIsNotPrinted(t *testing.T) {
+	t.Parallel()
+	for _, dsn := range []string{
+		"host=db password=s3cr", "host=db password = 's3cr t'", "sslpassword=s3cr", "Host=db;Password=s3cr",
+	} {
+		for _, args := range [][]string{
+			{"run", "--name", "x", "–on=" + dsn, "true"}, {"run", "--name", "x", dsn}, {"list", dsn}, {dsn},
+		} {
+			code, stdout, stderr := fence(t, on("redis://"+nobody(t)+"?max_retries=-1"), args...).wait()
+			require.NotZero(t, code, args)
+			require.NotContains(t, stdout+stderr, "s3cr", args)
+		}
+	}
+}
+
 func TestParse(t *testing.T) {
 	t.Parallel()
 	a, err := parse("redis+sentinel://u:p%40@a,b:2,[::1]:3,::1/m/1?x=y")

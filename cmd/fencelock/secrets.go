@@ -24,6 +24,7 @@ const secretWords = `(?i:passw|secret|token)`
 var (
 	secretKey       = regexp.MustCompile(secretWords)
 	secretParameter = regexp.MustCompile(`[?&]\w*` + secretWords + `\w*=`)
+	passwordSetting = regexp.MustCompile(`(?i)password\s*=`) // as in libpq's "host=… password=…"
 )
 
 // isSecret reports whether the value of a parameter may be a password.
@@ -84,15 +85,17 @@ func mayHaveSecret(text string) bool {
 	return err != nil || a.ambiguity != "" || len(a.secrets()) > 0
 }
 
-// misplacedSecrets returns the arguments that look like a URL with a password. If one stands in the
-// wrong place, such as that of the program, an error would quote it. It adds secretsAfterCR.
+// misplacedSecrets returns the arguments that look like a URL or a DSN with a password. If one
+// stands in the wrong place, such as that of the program, an error would quote it. It adds
+// secretsAfterCR.
 func misplacedSecrets(args []string) (all []string) {
 	for _, arg := range args {
 		all = append(all, secretsAfterCR(arg)...)
 		if strings.HasPrefix(arg, "-") {
 			_, arg, _ = strings.Cut(arg, "=")
 		}
-		if strings.Contains(arg, ":") && (strings.Contains(arg, "@") || secretParameter.MatchString(arg)) {
+		inURL := strings.Contains(arg, ":") && (strings.Contains(arg, "@") || secretParameter.MatchString(arg))
+		if inURL || passwordSetting.MatchString(arg) {
 			all = append(all, arg, unquoted(arg))
 		}
 	}
