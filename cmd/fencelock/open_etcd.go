@@ -3,9 +3,12 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -13,6 +16,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
+	pause "github.com/fencelock/fencelock/internal/backoff"
 )
 
 func openEtcd(a address, opts []fencelock.Option) (backend, error) {
@@ -31,12 +35,32 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 		config.Username = a.user.Username()
 		config.Password, _ = a.user.Password()
 	}
+	if len(config.Endpoints) > 1 {
+		config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(logInAtVoter))
+	}
 	client, err := clientv3.New(config) // if there is a user, it connects to the servers
 	if err != nil {
 		return backend{}, failure{exitUnreachable, err}
 	}
 	l, err := etcd.New(client, opts...)
 	return with(l, err, func() { _ = client.Close() })
+}
+
+// logInAtVoter repeats a login that a learner has refused, until ctx ends. The client takes turns
+// among the members that it has reached, and the pauses let it reach the others. Its own error
+// value is of no use, because etcd 3.6 has changed its code and its name.
+func logInAtVoter(
+	ctx context.Context, method string, request, reply any,
+	conn *grpc.ClientConn, send grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
+	_, isLogin := request.(*pb.AuthenticateRequest)
+	for pauses := (pause.Backoff{Min: 5 * time.Millisecond, Max: 250 * time.Millisecond}); ; {
+		err := send(ctx, method, request, reply, conn, opts...)
+		atLearner := err != nil && rpctypes.ErrorDesc(err) == "etcdserver: rpc not supported for learner"
+		if !isLogin || !atLearner || pauses.Sleep(ctx) != nil {
+			return err
+		}
+	}
 }
 
 func etcdConfig(members []string, encryption *tls.Config) clientv3.Config {

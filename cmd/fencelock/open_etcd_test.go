@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"syscall"
 	"testing"
@@ -13,7 +14,37 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"github.com/fencelock/fencelock/internal/testserver"
 )
+
+func TestALearnerAmongTheMembersFailsNoLogin(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	voter := testserver.StartEtcd(t, testserver.EtcdCheapPasswords)
+	learner := voter.AddLearner()
+	voter.RequirePassword("fencelock/")
+	call := func(members string, args ...string) (code int, stderr string) {
+		url := fmt.Sprintf("etcd://%s:%s@%s", testserver.EtcdUser, testserver.EtcdPassword, members)
+		code, _, stderr = fence(t, on(url), args...).wait()
+		return code, stderr
+	}
+
+	// The client asks the member that it has reached first, so here it always asks the learner.
+	distant := testserver.NewProxy(t, voter.Addr())
+	distant.Delay(testserver.ToClient, 50*time.Millisecond, 0)
+	for _, args := range [][]string{{"status", "--name", "x"}, {"run", "--name", "x", "--", "true"}} {
+		code, stderr := call(distant.Addr()+","+learner.Addr(), args...)
+		require.Zero(t, code, stderr)
+	}
+
+	// Without another member, the command reports the refusal, and does not wait for its timeout.
+	code, stderr := call(learner.Addr(), "status", "--name", "x")
+	require.Equal(t, exitUnreachable, code)
+	require.Contains(t, stderr, "not supported for learner")
+}
 
 func TestEtcdClientKeepsDialingThroughALongOutage(t *testing.T) {
 	t.Parallel()
