@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,12 +25,13 @@ var selfSigned = &tls.Config{InsecureSkipVerify: true}
 
 func withTLS(o *goredis.Options) { o.TLSConfig = selfSigned }
 
-// tlsDialer reaches each of servers at its TLS port, although it announces the plain one. Other
+// tlsDialer reaches each of servers at its TLS port, whichever port it announces. Other
 // addresses, such as a sentinel's, get no TLS.
 func tlsDialer(servers ...*testserver.Redis) func(context.Context, string, string) (net.Conn, error) {
 	encrypted := make(map[string]string)
 	for _, s := range servers {
-		encrypted[s.Addr()] = s.ListenTLS()
+		addr := s.ListenTLS()
+		encrypted[s.Addr()], encrypted[addr] = addr, addr
 	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if other, ok := encrypted[addr]; ok {
@@ -36,6 +39,18 @@ func tlsDialer(servers ...*testserver.Redis) func(context.Context, string, strin
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
+}
+
+// awaitTLSPorts waits until a node of a cluster knows the ports of the others. Redis 8 announces
+// the TLS ports to a client with TLS, and port 0 until gossip has brought them.
+func awaitTLSPorts(t *testing.T, node *goredis.Client) {
+	t.Helper()
+	testlock.Eventually(t, func() bool {
+		slots, err := node.ClusterSlots(t.Context()).Result()
+		return err == nil && !slices.ContainsFunc(slots, func(s goredis.ClusterSlot) bool {
+			return strings.HasSuffix(s.Nodes[0].Addr, ":0")
+		})
+	}, "the node knows all ports")
 }
 
 func TestConformanceOverTLS(t *testing.T) {
@@ -110,8 +125,12 @@ func TestALockOutlivesItsIdleTLSConnections(t *testing.T) {
 		t.Run(fmt.Sprint("Cluster with ", size), func(t *testing.T) {
 			t.Parallel()
 			cluster := testserver.RedisCluster(t)
+			dialer := tlsDialer(cluster.Nodes...)
+			for _, addr := range cluster.Addrs() {
+				awaitTLSPorts(t, dial(t, addr, func(o *goredis.Options) { o.Dialer = dialer }))
+			}
 			client := goredis.NewClusterClient(&goredis.ClusterOptions{
-				Addrs: cluster.Addrs(), PoolSize: size, Dialer: tlsDialer(cluster.Nodes...), ReadTimeout: patience,
+				Addrs: cluster.Addrs(), PoolSize: size, Dialer: dialer, ReadTimeout: patience,
 			})
 			t.Cleanup(func() { _ = client.Close() })
 			master, err := client.MasterForKey(long(t), "fencelock/n")
