@@ -43,9 +43,20 @@ func TestOpenLeaseKeepsItsLocksUnderLoad(t *testing.T) {
 	})
 }
 
+// With PrepareConn, callers share no statements, so they need the larger pool.
+func TestOpenLeaseWithPoolSizeKeepsItsLocksUnderLoad(t *testing.T) {
+	s := database(t)
+	testsql.RunLoad(t, s.Addr(), func(addr string, opts ...fencelock.Option) (testsql.Locker, error) {
+		config, err := pgxpool.ParseConfig(s.Via(addr))
+		require.NoError(t, err)
+		config.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) { return true, nil }
+		return pg.OpenLease(config, append(opts, pg.PoolSize(16))...)
+	})
+}
+
 func TestOpenLeaseWithAUserThatLosesRights(t *testing.T) {
 	t.Parallel()
-	testpg.RunUsers(t, func(url func() string, opts ...fencelock.Option) (testsql.Locker, error) {
+	testpg.RunUsers(t, pg.PoolSize, func(url func() string, opts ...fencelock.Option) (testsql.Locker, error) {
 		config, err := pgxpool.ParseConfig(url())
 		require.NoError(t, err)
 		config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
@@ -152,4 +163,19 @@ func TestOpenLeaseRefusesWrongArguments(t *testing.T) {
 	}
 	_, err = pg.OpenLease(config, pg.Schema("")) // TestMain notices if this leaves a pool open
 	require.ErrorContains(t, err, "pg.OpenLease: option Schema")
+}
+
+func TestOnlyOpenLeaseTakesPoolSize(t *testing.T) {
+	pool, err := pgxpool.New(t.Context(), "postgres://127.0.0.1:1/unused")
+	require.NoError(t, err)
+	defer pool.Close()
+	_, err = pg.OpenLease(pool.Config(), pg.PoolSize(3))
+	require.ErrorContains(t, err, "pg.OpenLease: option PoolSize(3) must be from 4 to")
+
+	const refusal = "option pg.PoolSize is for OpenLease only"
+	size := pg.PoolSize(8)
+	_, err = pg.NewLease(pool, size)
+	require.ErrorContains(t, err, refusal)
+	require.ErrorContains(t, pg.Migrate(t.Context(), pool, size), refusal)
+	require.ErrorContains(t, pg.WithFence(t.Context(), pool, "n", 1, func(pgx.Tx) error { return nil }, size), refusal)
 }

@@ -1,6 +1,7 @@
 package pgsql_test
 
 import (
+	"database/sql"
 	sqldriver "database/sql/driver"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/internal/testpg"
+	"github.com/fencelock/fencelock/pg"
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
@@ -36,4 +38,22 @@ func TestOpenLeaseRefusesWrongArguments(t *testing.T) {
 	require.NoError(t, err)
 	_, err = pgsql.OpenLease(connector, pgsql.Schema(""))
 	require.ErrorContains(t, err, "pgsql.OpenLease: option Schema")
+}
+
+func TestOnlyOpenLeaseTakesPoolSize(t *testing.T) {
+	unused, err := newConnector("postgres://127.0.0.1:1/unused")
+	require.NoError(t, err)
+	db, size := sql.OpenDB(unused), pgsql.PoolSize(8)
+	defer db.Close()
+	_, err = pgsql.OpenLease(unused, pgsql.PoolSize(3))
+	require.ErrorContains(t, err, "pgsql.OpenLease: option PoolSize(3) must be from 4 to")
+	l, err := pgsql.OpenLease(unused, pg.PoolSize(8))
+	require.NoError(t, err)
+	require.NoError(t, l.Close(t.Context()))
+
+	const refusal = "option pg.PoolSize is for OpenLease only"
+	_, err = pgsql.NewLease(db, size)
+	require.ErrorContains(t, err, refusal)
+	require.ErrorContains(t, pgsql.Migrate(t.Context(), db, size), refusal)
+	require.ErrorContains(t, pgsql.WithFence(t.Context(), db, "n", 1, func(*sql.Tx) error { return nil }, size), refusal)
 }

@@ -25,8 +25,10 @@ func Schema(name string) fencelock.Option { return pgstore.Schema(name) }
 func TablePrefix(p string) fencelock.Option { return pgstore.TablePrefix(p) }
 
 // options reads the options of a function. All functions accept Schema and TablePrefix.
-func options(function string, use option.Use, opts []fencelock.Option) (*pgstore.Tables, option.Set, error) {
-	set, err := lease.Options(function, use, opts, pgstore.OptionKeys...)
+func options(
+	function string, use option.Use, opts []fencelock.Option, more ...option.Key,
+) (*pgstore.Tables, option.Set, error) {
+	set, err := lease.Options(function, use, opts, append(more, pgstore.OptionKeys...)...)
 	if err != nil {
 		return nil, set, err
 	}
