@@ -47,9 +47,9 @@ func init() {
 	for _, c := range []contender{
 		{who: ourRedisClient, kind: "redis", together: openOurRedisJob},
 		{who: ourEtcdClient, kind: "etcd", together: openOurEtcdJob},
-		{who: ourMySQLOwnPool, kind: "mysql", open: openOurMySQLPool, store: pool16.openStore},
-		{who: ourMySQLOwnPool + inRow, kind: "mysql", open: openOurMySQLPool, store: pool16.openRowStore},
-		{who: peerMySQLOnePool, kind: "mysql", peer: true, together: pool20.openTokenTableJob},
+		{who: ourMySQLOwnPool, kind: "mysql", open: openOurMySQLPool(), store: pool16.openStore},
+		{who: ourMySQLOwnPool + inRow, kind: "mysql", open: openOurMySQLPool(), store: pool16.openRowStore},
+		{who: peerMySQLOnePool, kind: "mysql", peer: true, open: pool20.openTokenTable, together: pool20.openTokenTableJob},
 		contender{who: ourWithTxLock16, kind: "mysql"}.withLockingStore(pool16.openWithTxLock),
 		contender{who: ourTxLock16, kind: "mysql", noQueue: true}.withLockingStore(pool16.openTxLock),
 		contender{who: peerRowLock16, kind: "mysql", peer: true}.withLockingStore(pool16.openRowLock),
