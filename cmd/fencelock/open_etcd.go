@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"crypto/tls"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,7 +17,6 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
-	pause "github.com/fencelock/fencelock/internal/backoff"
 )
 
 func openEtcd(a address, opts []fencelock.Option) (backend, error) {
@@ -35,8 +35,11 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 		config.Username = a.user.Username()
 		config.Password, _ = a.user.Password()
 	}
-	if len(config.Endpoints) > 1 {
-		config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(logInAtVoter))
+	if a.user != nil && len(config.Endpoints) > 1 { // a learner would refuse logins and heartbeats
+		voters := slices.DeleteFunc(a.ports("2379"), func(m string) bool { return isLearner(m, encryption) })
+		if len(voters) > 0 {
+			config.Endpoints = voters
+		}
 	}
 	client, err := clientv3.New(config) // if there is a user, it connects to the servers
 	if err != nil {
@@ -46,21 +49,19 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 	return with(l, err, func() { _ = client.Close() })
 }
 
-// logInAtVoter repeats a login that a learner has refused, until ctx ends. The client takes turns
-// among the members that it has reached, and the pauses let it reach the others. Its own error
-// value is of no use, because etcd 3.6 has changed its code and its name.
-func logInAtVoter(
-	ctx context.Context, method string, request, reply any,
-	conn *grpc.ClientConn, send grpc.UnaryInvoker, opts ...grpc.CallOption,
-) error {
-	_, isLogin := request.(*pb.AuthenticateRequest)
-	for pauses := (pause.Backoff{Min: 5 * time.Millisecond, Max: 250 * time.Millisecond}); ; {
-		err := send(ctx, method, request, reply, conn, opts...)
-		atLearner := err != nil && rpctypes.ErrorDesc(err) == "etcdserver: rpc not supported for learner"
-		if !isLogin || !atLearner || pauses.Sleep(ctx) != nil {
-			return err
-		}
+// isLearner waits at most a second, because the member may be down. It matches the description of
+// the refusal, because etcd 3.6 has changed the name and the code of the error in rpctypes.
+func isLearner(member string, encryption *tls.Config) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	config := etcdConfig([]string{member}, encryption)
+	config.Context = ctx
+	client, err := clientv3.New(config)
+	if err == nil {
+		defer client.Close()
+		_, err = pb.NewClusterClient(client.ActiveConnection()).MemberList(ctx, new(pb.MemberListRequest))
 	}
+	return err != nil && rpctypes.ErrorDesc(err) == "etcdserver: rpc not supported for learner"
 }
 
 func etcdConfig(members []string, encryption *tls.Config) clientv3.Config {

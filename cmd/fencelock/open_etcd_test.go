@@ -35,7 +35,10 @@ func TestALearnerAmongTheMembersFailsNoLogin(t *testing.T) {
 	// The client asks the member that it has reached first, so here it always asks the learner.
 	distant := testserver.NewProxy(t, voter.Addr())
 	distant.Delay(testserver.ToClient, 50*time.Millisecond, 0)
-	for _, args := range [][]string{{"status", "--name", "x"}, {"run", "--name", "x", "--", "true"}} {
+	for _, args := range [][]string{
+		{"status", "--name", "x"},
+		{"run", "--name", "x", "--ttl", "6s", "--", "sleep", "8"}, // needs a heartbeat
+	} {
 		code, stderr := call(distant.Addr()+","+learner.Addr(), args...)
 		require.Zero(t, code, stderr)
 	}
