@@ -56,7 +56,7 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 func TestAMisplacedDSNIsNotPrinted(t *testing.T) {
 	t.Parallel()
 	for _, dsn := range []string{
-		"host=db password=s3cr", "host=db password = 's3cr t'", "sslpassword=s3cr", "Host=db;Password=s3cr",
+		"host=db password=s3cr", "host=db password = 's3cr t'", "sslpassword=s3cr", "Host=db;Pwd=s3cr",
 	} {
 		for _, args := range [][]string{
 			{"run", "--name", "x", "–on=" + dsn, "true"}, {"run", "--name", "x", dsn}, {"list", dsn}, {dsn},
@@ -66,6 +66,7 @@ func TestAMisplacedDSNIsNotPrinted(t *testing.T) {
 			require.NotContains(t, stdout+stderr, "s3cr", args)
 		}
 	}
+	require.Empty(t, misplacedSecrets([]string{"--name", "reset-password=42"}))
 }
 
 func TestParse(t *testing.T) {

@@ -24,7 +24,7 @@ const secretWords = `(?i:passw|secret|token)`
 var (
 	secretKey       = regexp.MustCompile(secretWords)
 	secretParameter = regexp.MustCompile(`[?&]\w*` + secretWords + `\w*=`)
-	passwordSetting = regexp.MustCompile(`(?i)password\s*=`) // as in libpq's "host=… password=…"
+	passwordSetting = regexp.MustCompile(`(?i)(^|[\s;=])\w*(password|pwd)\s*=`) // as in libpq's "host=… password=…"
 )
 
 // isSecret reports whether the value of a parameter may be a password.
@@ -85,9 +85,8 @@ func mayHaveSecret(text string) bool {
 	return err != nil || a.ambiguity != "" || len(a.secrets()) > 0
 }
 
-// misplacedSecrets returns the arguments that look like a URL or a DSN with a password. If one
-// stands in the wrong place, such as that of the program, an error would quote it. It adds
-// secretsAfterCR.
+// misplacedSecrets returns the arguments that look like a URL or a DSN with a password. In the
+// wrong place, such as that of the program, an error would quote one. It adds secretsAfterCR.
 func misplacedSecrets(args []string) (all []string) {
 	for _, arg := range args {
 		all = append(all, secretsAfterCR(arg)...)
