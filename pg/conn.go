@@ -38,7 +38,7 @@ const watchAfter = 2 * time.Millisecond
 type conn struct {
 	db     *database
 	c      *pgx.Conn
-	hangUp func(context.Context) // of c
+	hangUp func(context.Context) // closes c; see dialed.hangUp
 	pid    int64
 	ttl    time.Duration
 	name   string // the application_name, which no other connection ever has
@@ -232,8 +232,7 @@ func (c *dialed) hangUp(ctx context.Context) {
 	_ = c.PgConn().Conn().Close()
 	if hook := c.beforeClose; hook != nil {
 		c.beforeClose = nil
-		// The hook has no ctx, so nothing that frees a lock may wait for it. Its return ends the goroutine.
-		go hook(c.Conn)
+		go hook(c.Conn) // it has no ctx and may hang, so nothing that frees a lock waits for it
 	}
 }
 

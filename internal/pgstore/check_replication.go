@@ -34,15 +34,14 @@ func (c *checker) readOnly(ctx context.Context) (checkup.Answer, error) {
 }
 
 // describeCommits returns what commits wait for, the slots of standbys that are not connected, and
-// those of senders that pg_stat_replication does not list. Neon's storage has such a sender. A
-// temporary slot is active even without a sender, and so is pg_conflict_detection of PostgreSQL 19.
+// those of senders that pg_stat_replication does not list. Neon's storage has such a sender. We
+// skip temporary slots and that of PostgreSQL 19 for conflicts, which are active without a sender.
 const describeCommits = `
 SELECT current_setting('synchronous_standby_names'), current_setting('synchronous_commit') = 'local',
 	coalesce(string_agg(slot_name, ', ') FILTER (WHERE NOT active), ''),
 	coalesce(string_agg(slot_name, ', ')
 		FILTER (WHERE active AND active_pid NOT IN (SELECT pid FROM pg_stat_replication)), '')
-FROM pg_replication_slots
-WHERE slot_type = 'physical' AND NOT temporary AND slot_name <> 'pg_conflict_detection'`
+FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND slot_name <> 'pg_conflict_detection'`
 
 // listSenders returns the name and sync_state of each receiver of WAL, and whether it is a standby.
 // Every role sees them, but their state needs pg_read_all_stats. A base backup confirms no commit.
