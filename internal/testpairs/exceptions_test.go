@@ -55,4 +55,17 @@ func TestABreakThatGivesUpHidesNoOtherFault(t *testing.T) {
 	} {
 		require.Equal(t, allowed, p.isAllowed(story), story)
 	}
+
+	require.False(t, p.isRightWithout(BreakGivesUp.onlyError, byA+cHolds), "the story has no such error")
+
+	// A wrong view needs an exception of its own.
+	wrongView := byC + "B, C breaks that" + givesUp + stays
+	for name, others := range map[string][]Exception{
+		"there is none":          nil,
+		"it is for another view": {AllowView("this test", `C sees: Z`)},
+		"it is not for a view":   {Allow("this test", `C sees: B, C breaks that \|`)},
+	} {
+		p.Allowed = append(others, BreakGivesUp)
+		require.False(t, p.isAllowed(wrongView), name)
+	}
 }
