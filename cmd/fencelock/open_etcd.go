@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"slices"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -36,8 +37,12 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 		config.Password, _ = a.user.Password()
 	}
 	if a.user != nil && len(config.Endpoints) > 1 { // a learner would refuse logins and heartbeats
-		voters := slices.DeleteFunc(a.ports("2379"), func(m string) bool { return isLearner(m, encryption) })
-		if len(voters) > 0 {
+		learner := make(map[string]func() bool)
+		for _, member := range config.Endpoints {
+			learner[member] = sync.OnceValue(func() bool { return isLearner(member, encryption) })
+			go learner[member]() // all at once, because each that is down takes a second
+		}
+		if voters := slices.DeleteFunc(a.ports("2379"), func(m string) bool { return learner[m]() }); len(voters) > 0 {
 			config.Endpoints = voters
 		}
 	}
@@ -49,8 +54,7 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 	return with(l, err, func() { _ = client.Close() })
 }
 
-// isLearner waits at most a second, because the member may be down. It matches the description of
-// the refusal, because etcd 3.6 has changed the name and the code of the error in rpctypes.
+// isLearner matches the refusal's text, because etcd 3.6 has renamed its value in rpctypes.
 func isLearner(member string, encryption *tls.Config) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

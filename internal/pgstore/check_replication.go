@@ -127,8 +127,7 @@ func (c *checker) failover(ctx context.Context) (checkup.Answer, error) {
 		return checkup.Failure(fmt.Sprintf("every commit hangs, because synchronous_standby_names = '%s' needs %d standbys, and %d are connected", setting, needed, all.confirming),
 			checkup.AskAboutPromotion("standby")+checkup.Steps("docs/postgres.md#a-missing-standby")).SkipTrial(), nil
 	case all.confirming < needed && !local:
-		return checkup.Unknown("commits may wait for the replication slot "+unlisted+
-			", whose sender pg_stat_replication does not list",
+		return checkup.Unknown("commits may wait for the replication slot "+unlisted+", whose sender pg_stat_replication does not list",
 			"look up whether your provider's failover keeps every commit"), nil
 	case len(all.unconfirmed) > 0:
 		return checkup.Warning("commits do not wait for the standby "+strings.Join(all.unconfirmed, ", ")+risk, waitForAll), nil
