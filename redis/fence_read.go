@@ -52,7 +52,7 @@ func (f *Fence) read(ctx context.Context, claims claim.List, keys []string) ([]a
 	defer turn.End()
 	res := turn.Run(ctx, script.Call(allKeys, tokens...))
 	if res.Err != nil {
-		return nil, callError(refusedClaim(res, claims), res)
+		return nil, callError(claims, res)
 	}
 	values, ok := valuesIn(res, len(keys))
 	if !ok {
