@@ -109,6 +109,18 @@ func TestMigrateGoesOnAfterAnInterruptionAndInParallel(t *testing.T) {
 	require.EqualValues(t, 2*fences, s.Do("DBSIZE"))
 }
 
+// After a success, the user starts the writers, and a fence without its token admits stale ones.
+func TestMigrateFailsIfItCannotWriteAToken(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartRedis(t)
+	s.Do("HSET", oldFenceOf("n"), "claimed", "7")
+	s.Do("ACL", "SETUSER", "default", "resetkeys", "~{*") // only the keys of format 1
+	m, err := redis.Migrate(long(t), dial(t, s.Addr()))
+	require.ErrorContains(t, err, oldFenceOf("n"))
+	require.ErrorContains(t, err, "NOPERM")
+	require.Zero(t, m)
+}
+
 // The cursor of SCAN means nothing to another server.
 func TestMigrateFailsIfTheServerIsReplaced(t *testing.T) {
 	t.Parallel()

@@ -81,6 +81,8 @@ func FuzzAnswers(f *testing.F) {
 		f.Add(kind, "1764547200000000", "1764547200000009", "30000", uint8(4), false)
 		f.Add(kind, "-1", "9223372036854775808", "x", uint8(1), true)
 	}
+	f.Add("granted", "0", "9", "", uint8(3), false)
+	f.Add("granted", "9", "8", "", uint8(3), false)
 	f.Fuzz(func(t *testing.T, a, b, c, d string, words uint8, number bool) {
 		var value any = strings.Join([]string{a, b, c, d}[:words%5], " ")
 		if number {

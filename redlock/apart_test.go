@@ -143,6 +143,18 @@ func TestAnAttemptDoesNotWaitAgainForANodeThatHasFailedIt(t *testing.T) {
 	require.ErrorIs(t, err, errApart)
 }
 
+// The attempt has returned votes for tokens that no node accepts, and must not propose lower ones.
+// A new attempt may, so the error must not end a wait or an election.
+func TestAnAttemptThatIsStuckAboveTheNodesStartsOver(t *testing.T) {
+	t.Parallel()
+	d, r := dialWithoutTimeouts(t, start(t, 3).addrs()).driver, requestFor("x", 1)
+	p := d.newProposer(r)
+	p.floor = clockNow() + 3*day
+	_, err := d.acquire(within(t, generous), r, p)
+	require.ErrorIs(t, err, fencelock.ErrHeld)
+	require.False(t, lease.IsDefinite(err), "the engine has to undo the attempt")
+}
+
 // A node with an old counter accepts a proposal from days ago, but would also accept a current one.
 func TestAClientWhoseClockIsBehindDoesNotSeeTheNodesAsApart(t *testing.T) {
 	now := clockNow()

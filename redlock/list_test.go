@@ -64,3 +64,17 @@ func TestListNeedsOnlyAMajority(t *testing.T) {
 	e[0].Restart() // so that Close need not wait for it
 	release(t, lock)
 }
+
+func TestListFailsIfNoMajorityConfirmsTheLocksThatItHasFound(t *testing.T) {
+	t.Parallel()
+	e := start(t, 3)
+	l := dialWithoutTimeouts(t, e.addrs(), fencelock.Holder(""))
+	acquire(t, l, "n")
+	e.eventuallyHeld(t, "n")
+	for _, s := range e[1:] {
+		s.Do("ACL", "SETUSER", "default", "-@scripting")
+		defer s.Do("ACL", "SETUSER", "default", "+@scripting") // for Close
+	}
+	_, err := listNames(t, l)
+	require.ErrorContains(t, err, "of 3 nodes answered")
+}
