@@ -8,6 +8,9 @@ var QueuePrefix = queuePrefix
 // CancelledPrefix is what the marks against late requests for a lock begin with.
 func CancelledPrefix(key string) string { return sibling(key, "cancelled-") }
 
+// PageKeys is the limit of a request with which List looks for locks.
+const PageKeys = pageKeys
+
 // CheckSettings is Check without the trial.
 var CheckSettings = (*Locker).checkCluster
 

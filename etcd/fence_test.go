@@ -215,7 +215,9 @@ func TestFenceRefusesBadInput(t *testing.T) {
 	require.Error(t, f.Admit(context.Background(), "", 1))
 	require.ErrorContains(t, f.Admit(context.Background(), "n", 0), "tokens are positive")
 	require.NoError(t, f.Admit(context.Background(), "n", 1))
-	_, err = c.Put(context.Background(), prefix+"n%claimed", "not a fence")
-	require.NoError(t, err)
-	require.ErrorContains(t, f.Admit(context.Background(), "n", 2), "does not belong to a fence")
+	for _, foreign := range []string{"not a fence", "7"} { // a token has 20 digits
+		_, err = c.Put(context.Background(), prefix+"n%claimed", foreign)
+		require.NoError(t, err)
+		require.ErrorContains(t, f.Admit(context.Background(), "n", 2), "does not belong to a fence")
+	}
 }

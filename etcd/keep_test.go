@@ -8,9 +8,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/internal/testargs"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
@@ -30,6 +35,29 @@ func TestAReleaseSucceedsIfMinHoldEndsDuringIt(t *testing.T) {
 	releasing.Store(true)
 	require.NoError(t, lock.Release(long(t)))
 	require.Empty(t, queue(t, admin, t.Name()))
+}
+
+// Without its tombstone, a late duplicate of the first request could take the lock after MinHold.
+func TestAReleaseWithMinHoldRepeatsARefusedTombstone(t *testing.T) {
+	t.Parallel()
+	e, name := testserver.SharedEtcd(t), testargs.Name()
+	admin, tombstones := client(t, e.Addr()), etcd.CancelledPrefix("fencelock/"+name)
+	var stuck, refused atomic.Bool
+	l := tapped(t, e, refuses(func(txn *pb.TxnRequest) error {
+		switch {
+		case creates(txn, name) && !stuck.Swap(true):
+			return status.Error(codes.Unavailable, "the member hangs")
+		case writes(txn, tombstones) && !refused.Swap(true):
+			return rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		return nil
+	}), fencelock.TTL(time.Hour))
+	acquire(t, l, name+"/other") // keeps the lease alive
+	lock := acquire(t, l, name, fencelock.MinHold(time.Hour))
+	_ = lock.Release(long(t)) // it may report the refusal, and goes on in the background
+	release(t, lock)
+	require.True(t, refused.Load())
+	require.Len(t, keys(t, admin, tombstones), 1)
 }
 
 // etcdctl make-mirror copies keys without their leases, so only Break can end such a lock.

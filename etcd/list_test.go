@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/fencelock/fencelock"
@@ -54,6 +55,24 @@ func TestListYieldsOnlyLocks(t *testing.T) {
 	require.Equal(t, "me", listed["kept"].Holder)
 	require.Greater(t, listed["kept"].For, 50*time.Minute)
 	require.Len(t, list(t, l, "a#"), 1)
+}
+
+func TestListFailsIfItCannotReadALockThatItHasFound(t *testing.T) {
+	t.Parallel()
+	e, prefix := testserver.SharedEtcd(t), fencelock.Prefix(testserver.Prefix(t))
+	acquire(t, openPatient(t, e, prefix), "n")
+	l := tapped(t, e, refuses(func(txn *pb.TxnRequest) error {
+		if txn.Success[0].GetRequestRange().GetLimit() == etcd.PageKeys {
+			return nil
+		}
+		return rpctypes.ErrGRPCPermissionDenied
+	}), prefix)
+	var errs []error
+	for _, err := range l.List(long(t), "") {
+		errs = append(errs, err)
+	}
+	require.Len(t, errs, 1)
+	require.ErrorIs(t, errs[0], rpctypes.ErrPermissionDenied)
 }
 
 // The keys are written by hand, because 40,000 calls of Acquire would take too long.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/internal/testargs"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 )
@@ -105,6 +106,25 @@ func TestLocksAreRenewedAndReleasedOnAFullServer(t *testing.T) {
 	require.Len(t, keys(t, c, "fencelock/a%cancelled-"), 1)
 	require.Greater(t, testlock.Cycle(t, l, "b"), b.Token())
 	release(t, kept)
+}
+
+func TestAReleaseFailsIfAFullServerDoesNotDeleteTheKey(t *testing.T) {
+	t.Parallel()
+	e, name := testserver.SharedEtcd(t), testargs.Name()
+	var deletions atomic.Int32
+	var recovered atomic.Bool
+	l := tapped(t, e, refuses(func(txn *pb.TxnRequest) error {
+		switch {
+		case !deletes(txn, name) || recovered.Load():
+			return nil
+		case deletions.Add(1)%2 == 1:
+			return rpctypes.ErrGRPCNoSpace
+		}
+		return rpctypes.ErrGRPCRequestTooManyRequests // for the repetition without a tombstone
+	}), fencelock.TTL(time.Hour))
+	require.ErrorIs(t, acquire(t, l, name).Release(long(t)), rpctypes.ErrTooManyRequests)
+	recovered.Store(true)
+	empty(t, client(t, e.Addr()), name)
 }
 
 // The server applies the transactions that are under way when it reaches its quota, and answers

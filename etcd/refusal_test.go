@@ -33,6 +33,20 @@ func refusesToDelete(name string, refusal error, refusing func() bool) grpc.Dial
 	})
 }
 
+// refuses answers a transaction with the error that refusal returns for it, if there is one.
+func refuses(refusal func(*pb.TxnRequest) error) grpc.DialOption {
+	return grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string,
+		request, answer any, cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		if txn, ok := request.(*pb.TxnRequest); ok {
+			if err := refusal(txn); err != nil {
+				return err
+			}
+		}
+		return call(ctx, method, request, answer, cc, opts...)
+	})
+}
+
 // withhold takes the permissions of EtcdUser away, until allow is called.
 func withhold(t *testing.T, root *clientv3.Client) (allow func()) {
 	t.Helper()

@@ -2,10 +2,16 @@ package zk
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	gozk "github.com/go-zookeeper/zk"
 	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 func TestAWaiterForgetsAHolderThatHasGone(t *testing.T) {
@@ -26,4 +32,32 @@ func TestAWaiterForgetsAHolderThatHasGone(t *testing.T) {
 		got := a.rememberHolder(read.name, node{data: read.data}, read.err)
 		require.Equal(t, read.want, got, "read %d", i)
 	}
+}
+
+// A heartbeat is sent in one session, and says nothing about the locks of another.
+func TestARenewalOfTwoSessionsLosesOnlyTheLocksOfTheEndedOne(t *testing.T) {
+	t.Parallel()
+	l, err := New([]string{testserver.SharedZooKeeper(t).Addr()})
+	d, ctx := testlock.Open(t, l, err).driver, testlock.Long(t)
+	var rs []lease.Request
+	var gs []lease.Grant
+	take := func(id string) *attempt {
+		r := lease.Request{
+			Key: l.engine.Key(testserver.Prefix(t) + id), Attempt: strings.Repeat(id, idLength), Tokens: 1,
+		}
+		g, failed := d.Try(ctx, r)
+		require.NoError(t, failed)
+		rs, gs = append(rs, r), append(gs, g)
+		return g.State.(*attempt)
+	}
+	require.NoError(t, take("1").session.Close(ctx))
+	take("2")
+
+	errs := make([]error, 2)
+	d.Renew(ctx, rs, gs, errs)
+	var lost *fencelock.LostError
+	require.ErrorAs(t, errs[0], &lost)
+	require.Equal(t, fencelock.SessionGone, lost.Reason)
+	require.NoError(t, errs[1])
+	require.NoError(t, d.Release(ctx, rs[1], gs[1]))
 }
