@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/testlock"
 )
 
@@ -314,6 +316,53 @@ func TestEndlessConflictsEndWithAnError(t *testing.T) {
 		}
 		_, err := l.TryAcquire(t.Context(), name)
 		require.ErrorContains(t, err, "a conflict for every attempt")
+	})
+}
+
+func TestEndlessConflictsDoNotPassForABreak(t *testing.T) {
+	withKnownName(t, func(t *testing.T, s *server, c *client, l *cas.Locker) {
+		lock := testlock.Acquire(t, open(t, s), name)
+		for range 10 {
+			c.nextPut(failWith(cas.ErrConflict))
+		}
+		require.ErrorContains(t, l.Break(t.Context(), name, lock.Token()), "a conflict for every attempt")
+		requireHeld(t, l)
+	})
+}
+
+func TestEndlessConflictsDoNotPassForARenewal(t *testing.T) {
+	withKnownName(t, func(t *testing.T, _ *server, c *client, l *cas.Locker) {
+		lock := testlock.Acquire(t, l, name)
+		for range 10_000 {
+			c.nextPut(failWith(cas.ErrConflict))
+		}
+		testlock.Lost(t, lock, ttl)
+	})
+}
+
+// A Locker sends only so many renewals at once. The others wait for their turn.
+func TestARenewalThatGetsNoTurnDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer()
+		s.seeded = make(map[string]bool)
+		via := &link{Store: s}
+		var confirmed atomic.Int64
+		l := open(t, via, fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+			if e.Kind == fencelock.EventRenew && e.Err == nil {
+				confirmed.Add(1)
+			}
+		}))
+		locks := make([]fencelock.Lock, 200)
+		for i := range locks {
+			locks[i] = testlock.Acquire(t, l, fmt.Sprint(name, i))
+		}
+		via.BlackHole()
+		defer via.Heal()
+		require.NoError(t, backoff.Sleep(t.Context(), ttl))
+		for _, lock := range locks {
+			require.ErrorIs(t, lock.Err(), fencelock.ErrLost, lock.Name())
+		}
+		require.Zero(t, confirmed.Load())
 	})
 }
 

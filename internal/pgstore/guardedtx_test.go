@@ -2,6 +2,7 @@ package pgstore
 
 import (
 	"context"
+	"database/sql/driver"
 	"strings"
 	"testing"
 
@@ -62,4 +63,31 @@ func TestNoCommitIsSentOnceTheContextHasEnded(t *testing.T) {
 	require.True(t, tx.rolledBack)
 	require.ErrorIs(t, err, context.Canceled)
 	require.NotErrorIs(t, err, sqlkit.ErrCommitUnknown)
+}
+
+// cancelledCommit succeeds although its ctx ends, as if a cancel request had ended its wait for a
+// synchronous standby.
+type cancelledCommit struct {
+	Tx
+	cancel context.CancelFunc
+}
+
+func (c cancelledCommit) Commit(context.Context) error {
+	c.cancel()
+	return nil
+}
+
+func TestACommitThatSucceedsAfterItsContextHasEndedIsUnknown(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	err := GuardedTx{}.commit(ctx, cancelledCommit{cancel: cancel})
+	require.ErrorIs(t, err, sqlkit.ErrCommitUnknown)
+	require.ErrorIs(t, err, context.Canceled)
+}
+
+// ErrBadConn would tell the caller that nothing was sent.
+func TestABadConnectionAtTheCommitInvitesNoRetry(t *testing.T) {
+	err := GuardedTx{}.commit(t.Context(), failingCommit{err: driver.ErrBadConn})
+	require.ErrorIs(t, err, sqlkit.ErrCommitUnknown)
+	require.NotErrorIs(t, err, driver.ErrBadConn)
 }

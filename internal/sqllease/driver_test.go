@@ -129,6 +129,13 @@ func TestAServerMayNotKnowTheLeaseYet(t *testing.T) {
 	require.ErrorIs(t, taken.Release(t.Context(), r, g), fencelock.ErrLost)
 }
 
+func TestAReleaseThatLeavesTheLeaseInPlaceIsNeitherASuccessNorALoss(t *testing.T) {
+	r, g := lease.Request{Key: "k", Attempt: nobody, TTL: time.Minute}, lease.Grant{First: 11, Last: 20}
+	ours := Row{Exists: true, Counter: 20, Owner: nobody, Left: time.Minute}
+	err := New(&late{row: ours}, nil, option.Set{}).Release(t.Context(), r, g)
+	require.ErrorIs(t, err, errContradiction)
+}
+
 // deleted is a table whose only row somebody has deleted. Cancel creates it again.
 type deleted struct {
 	openTable
