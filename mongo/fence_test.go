@@ -174,6 +174,19 @@ func TestOnlyAGreaterTokenIsStale(t *testing.T) {
 	require.ErrorContains(t, documents{c}.Admit(ctx, "n", 33), "not an integer")
 }
 
+// The token can come back between the two requests, for example with a restore.
+func TestARefusedUpdateFailsEvenIfTheTokenIsRightAgain(t *testing.T) {
+	doc := admit(t, newCollection(t, shared(t)), "n", 33)
+	require.ErrorContains(t, doc.explainNoMatch(t.Context()), "did not have token 33")
+}
+
+func TestAWriteConflictWithoutASuccessorStillFailsTheLastCheck(t *testing.T) {
+	doc := admit(t, newCollection(t, shared(t).SetAppName(t.Name())), "n", 33)
+	failCommands(t, 1, "update", bson.M{"errorCode": writeConflict})
+	err := doc.restoreToken(t.Context())
+	require.True(t, hasCode(err, writeConflict), "%v", err)
+}
+
 func TestTheFenceKeepsTheCollectionsCodecs(t *testing.T) {
 	// No other code may use this type: a registry caches the field names that it finds first.
 	type order struct {
@@ -254,6 +267,13 @@ func TestTheFenceRefusesBadArgumentsBeforeItSends(t *testing.T) {
 }
 
 // The server compares the fields of an _id in order, and a map has a new order each time.
+// sorted is a map that gives its keys a fixed order.
+type sorted bson.M
+
+func (s sorted) MarshalBSON() ([]byte, error) {
+	return bson.Marshal(bson.D{{Key: "number", Value: s["number"]}, {Key: "shop", Value: s["shop"]}})
+}
+
 func TestAnIDWithoutAFixedOrderIsRefused(t *testing.T) {
 	type wrapped struct{ Key bson.M }
 	key := bson.M{"shop": 1, "number": 2}
@@ -267,7 +287,7 @@ func TestAnIDWithoutAFixedOrderIsRefused(t *testing.T) {
 		_, err = Load(t.Context(), c, id, 33, new(invoice))
 		require.ErrorContains(t, err, "use a bson.D or a struct", "%#v", id)
 	}
-	for _, id := range []any{bson.M{"shop": 1}, wrapped{}, time.Now(), []byte("n")} {
+	for _, id := range []any{bson.M{"shop": 1}, wrapped{}, time.Now(), []byte("n"), bson.M{"shop": nil}, sorted(key)} {
 		admit(t, c, id, 33)
 	}
 }

@@ -202,6 +202,36 @@ func TestGetFollowsAValueThatIsReplacedMeanwhile(t *testing.T) {
 	require.NotErrorIs(t, err, fs.ErrNotExist)
 }
 
+func TestGetGivesUpOnAValueThatIsAlwaysReplaced(t *testing.T) {
+	t.Parallel()
+	ctx, b := t.Context(), fakeBucket(t)
+	f := b.fence(nil)
+	replace := func() error { return errors.Join(f.Upload(ctx, "a", 1, b.uploads("new")), f.Prune(ctx, "a", 1)) }
+	require.NoError(t, replace())
+	_, err := b.fence(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		if strings.Contains(req.URL.Path, "/uploads/") {
+			require.NoError(t, replace())
+		}
+		return server.RoundTrip(req)
+	}).Get(ctx, "a")
+	require.ErrorContains(t, err, "others wrote to it")
+	require.NotErrorIs(t, err, fs.ErrNotExist)
+}
+
+func TestEndlessConflictsDoNotPassForAnAdmission(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	f := fakeBucket(t).fence(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		if writes(req, "fences/a") {
+			return refuse(req, http.StatusPreconditionFailed, "PreconditionFailed")
+		}
+		return server.RoundTrip(req)
+	})
+	require.ErrorContains(t, f.Admit(t.Context(), "a", 1), "others wrote to it")
+}
+
 // data is the value of "a". Its writers use Put, Upload and Prune by turns.
 type data struct {
 	bucket
