@@ -62,7 +62,7 @@ func isLearner(member string, encryption *tls.Config) bool {
 	config.Context = ctx
 	client, err := clientv3.New(config)
 	if err == nil {
-		defer client.Close()
+		defer func() { _ = client.Close() }()
 		_, err = pb.NewClusterClient(client.ActiveConnection()).MemberList(ctx, new(pb.MemberListRequest))
 	}
 	return err != nil && rpctypes.ErrorDesc(err) == "etcdserver: rpc not supported for learner"
