@@ -112,6 +112,23 @@ func TestAdmitHeldBackAfterItsCheckDoesNotLowerTheToken(t *testing.T) {
 	require.Equal(t, "2", s.get(plan).GetAnnotations()[tokenKey])
 }
 
+func TestEndlessConflictsDoNotPassForAnAdmission(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	s, plan := newFenceSpace(t)
+	err := s.fence(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		if req.Method == http.MethodPatch {
+			o := s.get(plan)
+			o.SetAnnotations(map[string]string{"changed-after": o.GetResourceVersion()})
+			require.Equal(t, http.StatusOK, s.update(plan, o))
+		}
+		return server.RoundTrip(req)
+	}).Admit(t.Context(), "plan", 1)
+	require.ErrorContains(t, err, "others changed the object")
+}
+
 func TestStatusOfCustomResourceIsFencedOnlyAfterAdmit(t *testing.T) {
 	t.Parallel()
 	s := space{Kube: testserver.SharedKube(t), t: t}
