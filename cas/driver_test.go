@@ -337,6 +337,9 @@ func TestEndlessConflictsDoNotPassForARenewal(t *testing.T) {
 			c.nextPut(failWith(cas.ErrConflict))
 		}
 		testlock.Lost(t, lock, ttl)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.onPut = nil // so that the clean-up succeeds
 	})
 }
 

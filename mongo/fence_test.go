@@ -266,7 +266,6 @@ func TestTheFenceRefusesBadArgumentsBeforeItSends(t *testing.T) {
 	require.Len(t, client.commands(), 1)
 }
 
-// The server compares the fields of an _id in order, and a map has a new order each time.
 // sorted is a map that gives its keys a fixed order.
 type sorted bson.M
 
@@ -274,6 +273,7 @@ func (s sorted) MarshalBSON() ([]byte, error) {
 	return bson.Marshal(bson.D{{Key: "number", Value: s["number"]}, {Key: "shop", Value: s["shop"]}})
 }
 
+// The server compares the fields of an _id in order, and a map has a new order each time.
 func TestAnIDWithoutAFixedOrderIsRefused(t *testing.T) {
 	type wrapped struct{ Key bson.M }
 	key := bson.M{"shop": 1, "number": 2}

@@ -75,6 +75,9 @@ func TestTransactionPoolingShowsWhenTheFirstConnectionMoves(t *testing.T) {
 	for _, c := range conns {
 		require.NoError(t, exec(ctx, c, "COMMIT"))
 	}
-	_, err = (&database{pool: pool}).pooledBySession(ctx, conns[0])
+	_, err = retryIfPoolerIsFull(ctx, func() (*conn, error) { // a stall looks like a full pooler
+		_, failure := (&database{pool: pool}).pooledBySession(ctx, conns[0])
+		return nil, failure
+	})
 	require.ErrorIs(t, err, errTransactionPooling)
 }
