@@ -3,7 +3,6 @@ package sqldial
 import (
 	"context"
 	"net"
-	"syscall"
 	"testing"
 	"time"
 	"weak"
@@ -21,19 +20,19 @@ import (
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
-// cutOffPrimary returns an address that drops all packets. The dialer knows that it is silent, and
+// cutOffPrimary returns an address that answers no dial. The dialer knows that it is silent, and
 // takes a connection to a read replica for its successor.
 func cutOffPrimary(t *testing.T) (address string) {
-	config := net.ListenConfig{Control: func(_, _ string, socket syscall.RawConn) error {
-		dropAll := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-		return socket.Control(func(fd uintptr) {
-			require.NoError(t, unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &dropAll))
-		})
-	}}
-	config.SetMultipathTCP(false) // it would refuse the filter
-	listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	// Linux drops each SYN while the accept queue is full. A socket filter may need root.
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
+	socket, err := listener.SyscallConn()
+	require.NoError(t, err)
+	require.NoError(t, socket.Control(func(fd uintptr) { require.NoError(t, unix.Listen(int(fd), 0)) }))
+	queued, err := net.Dial("tcp", listener.Addr().String())
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = queued.Close() })
 
 	address, replica := listener.Addr().String(), openConn(t)
 	silent.note(address, nil, handshakeLimit)

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/internal/testshort"
 	"github.com/fencelock/fencelock/sqldial"
 )
@@ -61,8 +62,12 @@ func vanish(t *testing.T, socket syscall.Conn) {
 	dropAll := []syscall.SockFilter{{Code: syscall.BPF_RET | syscall.BPF_K}}
 	require.NoError(t, raw.Control(func(fd uintptr) {
 		//lint:ignore SA1019 its successor is in another module
-		assert.NoError(t, syscall.AttachLsf(int(fd), dropAll)) //nolint:staticcheck // see above
+		err = syscall.AttachLsf(int(fd), dropAll) //nolint:staticcheck // see above
 	}))
+	if errors.Is(err, syscall.EPERM) {
+		testserver.Missing(t, "this kernel lets only root attach a filter to a TCP socket")
+	}
+	require.NoError(t, err)
 }
 
 func TestAConnectionToAVanishedHostFails(t *testing.T) {

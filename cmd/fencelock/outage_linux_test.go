@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -88,7 +89,11 @@ func dropPackets(t *testing.T, socket syscall.Conn) (heal func()) {
 		program := []syscall.SockFilter{{Code: syscall.BPF_RET | syscall.BPF_K, K: keep}}
 		_ = raw.Control(func(fd uintptr) {
 			//lint:ignore SA1019 its successor is in another module
-			assert.NoError(t, syscall.AttachLsf(int(fd), program)) //nolint:staticcheck // see above
+			failure := syscall.AttachLsf(int(fd), program) //nolint:staticcheck // see above
+			if errors.Is(failure, syscall.EPERM) {
+				testserver.Missing(t, "this kernel lets only root attach a filter to a TCP socket")
+			}
+			assert.NoError(t, failure)
 		})
 	}
 	filter(0)
