@@ -6,7 +6,7 @@ replace github.com/fencelock/fencelock => ..
 
 require (
 	github.com/caddyserver/certmagic v0.25.4
-	github.com/fencelock/fencelock v0.0.0-20270104111029-bfd0b252662e
+	github.com/fencelock/fencelock v0.0.0-20270104191928-908b5d902be3
 	github.com/redis/go-redis/v9 v9.7.3
 	github.com/stretchr/testify v1.11.1
 	go.uber.org/zap v1.27.1
