@@ -114,3 +114,141 @@ func closeUndoesPendingAttempts(t *tester) {
 		t.repeat("all attempts succeeded before Close; does Link.Delay work?")
 	}
 }
+
+// Close cancels the function of WithLock, which needs time to stop. Until it has returned, nobody
+// else may begin the same work.
+func closeWaitsForRunningFunction(t *tester) {
+	for _, names := range [][]string{t.newNames(1), t.newNames(4)} {
+		l, other := t.newLocker(), t.newLocker()
+		bare := t.acquire(l, t.newName())
+		job := t.startSlowJob(l, names)
+		ctx, closed := t.withTimeout(3*longWait), make(chan error, 1)
+		go func() { closed <- l.Close(ctx) }()
+		job.awaitCancellation()
+		t.checkFree(other, bare.Name())
+		for _, name := range names {
+			t.checkHeld(other, name)
+		}
+		select {
+		case err := <-closed:
+			t.Fatalf("Close returned %v while the function was still running", err)
+		default:
+		}
+		job.finish()
+		if err := <-closed; err != nil {
+			t.Fatalf("Close: %v", err)
+		}
+		for _, name := range names {
+			lock, err := other.TryAcquire(t.withTimeout(longWait), name)
+			if err != nil {
+				t.Fatalf("Close has returned, but the lock of the function is not free: %v", err)
+			}
+			t.release(lock)
+		}
+	}
+}
+
+// If the ctx of Close ends first, Close must not end the session or the pool that the lock of a
+// running function needs for its renewals.
+func lockOfRunningFunctionOutlastsClose(t *tester) {
+	l, other, name := t.newLocker(t.shortTTL()), t.newLocker(), t.newName()
+	job := t.startSlowJob(l, []string{name})
+	start := time.Now()
+	err := l.Close(t.withTimeout(50 * time.Millisecond))
+	if took := t.since(start); !errors.Is(err, context.DeadlineExceeded) || took > shortWait {
+		t.repeatIfStalled()
+		t.Fatalf("Close with a deadline of 50 ms returned %v after %v, want DeadlineExceeded", err, took)
+	}
+	job.awaitCancellation()
+	lock, err := other.Acquire(t.withTimeout(longWait+2*t.backend.TTL), name,
+		fencelock.Wait(2*t.backend.TTL))
+	if err == nil {
+		t.release(lock)
+	}
+	if !errors.Is(err, fencelock.ErrHeld) {
+		t.repeatIfStalled()
+		t.Fatalf("Acquire for two TTLs while the function was still running: %v, want ErrHeld", err)
+	}
+	job.finish()
+	t.checkFree(other, name)
+}
+
+// A function that closes its own Locker cannot wait for itself, and keeps its lock.
+func closeInsideFunctionKeepsLock(t *tester) {
+	l, other, name := t.newLocker(), t.newLocker(), t.newName()
+	job := func(ctx context.Context, _ fencelock.Token) error {
+		start := time.Now()
+		if err := l.Close(ctx); err == nil || t.since(start) > shortWait {
+			t.Errorf("Close inside the function returned %v after %v, want an error at once",
+				err, time.Since(start))
+		}
+		if err := l.Close(t.withTimeout(200 * time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Close inside the function, with its own deadline: %v, want DeadlineExceeded", err)
+		}
+		t.checkHeld(other, name)
+		return nil
+	}
+	err := fencelock.WithLock(t.withTimeout(longWait), l, name, job)
+	if !errors.Is(err, fencelock.ErrLost) {
+		t.Errorf("WithLock whose function has called Close: %v, want ErrLost", err)
+	}
+	t.checkFree(other, name)
+}
+
+// slowJob is a call of WithLock or WithLocks whose function goes on after its ctx has ended.
+type slowJob struct {
+	t         *tester
+	cancelled <-chan struct{}
+	letReturn context.CancelFunc
+	result    chan error
+}
+
+// startSlowJob returns when the function runs.
+func (t *tester) startSlowJob(l Locker, names []string) *slowJob {
+	mayReturn, letReturn := context.WithCancel(context.Background())
+	t.Cleanup(letReturn)
+	job := &slowJob{t: t, letReturn: letReturn, result: make(chan error, 1)}
+	running := make(chan (<-chan struct{}), 1)
+	work := func(ctx context.Context) error {
+		running <- ctx.Done()
+		<-mayReturn.Done()
+		return context.Cause(ctx)
+	}
+	go func() {
+		ctx, wait := context.Background(), fencelock.Wait(longWait)
+		if len(names) == 1 {
+			job.result <- fencelock.WithLock(ctx, l, names[0],
+				func(ctx context.Context, _ fencelock.Token) error { return work(ctx) }, wait)
+			return
+		}
+		job.result <- fencelock.WithLocks(ctx, l, names,
+			func(ctx context.Context, _ []fencelock.Token) error { return work(ctx) }, wait)
+	}()
+	select {
+	case job.cancelled = <-running:
+	case err := <-job.result:
+		t.repeatIfStallExplains(err)
+		t.Fatalf("the function was not called: %v", err)
+	}
+	return job
+}
+
+func (j *slowJob) awaitCancellation() {
+	j.t.Helper()
+	select {
+	case <-j.cancelled:
+	case <-time.After(longWait):
+		j.t.Fatal("Close has not cancelled the ctx of the function")
+	}
+}
+
+// finish lets the function return, and checks that the caller learns why it was cancelled.
+func (j *slowJob) finish() {
+	j.t.Helper()
+	j.letReturn()
+	err := <-j.result
+	if lost, ok := errors.AsType[*fencelock.LostError](err); !ok || lost.Reason != fencelock.Closed {
+		j.t.repeatIfStalled()
+		j.t.Errorf("the call that Close has cancelled returned %v, want the reason Closed", err)
+	}
+}

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -23,7 +24,7 @@ func (l *Locker) releaseBatch(ctx context.Context, locks []fencelock.Lock) (resu
 	defer l.tasks.Done()
 	results, began := make([]error, len(ks)), time.Now()
 	unknown := l.sendReleases(ctx, ks, func(i int) {
-		results[i] = ks[i].err
+		results[i] = locks[i].(*lock).err // if ks[i] is an heir, the loss that its holder knows
 		l.continueOrForgetLocked(ks[i].lease.entry, false)
 	})
 	if len(unknown) > 0 {
@@ -40,6 +41,7 @@ func (l *Locker) beginReleases(locks []fencelock.Lock) (ks []*lock) {
 	now := time.Now()
 	for _, next := range locks {
 		k := next.(*lock)
+		k = cmp.Or(k.heir, k)
 		k.checkLossLocked(now)
 		if k.state != lockHeld || now.Before(k.keepUntil) || k.lease.entry.firstLocked() != nil {
 			break

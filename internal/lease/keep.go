@@ -26,6 +26,7 @@ func (l *Locker) keepLeaseLocked(released *lock) {
 	s := released.lease
 	k := &lock{locker: l, lease: s, name: released.name, token: released.token, heldByEngine: true}
 	s.lock = k
+	l.endWorkLocked(s)
 	l.tasks.Go(func() {
 		_ = backoff.Sleep(k.lostContext(), time.Until(released.keepUntil)) // a loss ends it early
 		_ = k.Release(context.Background())

@@ -18,6 +18,8 @@ type lease struct {
 	lock     *lock           // of the present holder
 	unwatch  func() bool     // stops waiting for the end of Grant.Life
 
+	heldForWork bool // Close waits until the work under this lease has ended; see work.go
+
 	// The turn of this process, see canPassLocked.
 	passes          int       // how often the lease has been passed on
 	endForNewcomers time.Time // for those who came after the lease began
@@ -100,16 +102,10 @@ func (l *Locker) loseLocked(s *lease, why fencelock.LostError) {
 		return
 	}
 	l.endLeaseLocked(s)
-	k := s.lock
-	why.Name, why.Token = k.name, k.token
 	if why.Reason == fencelock.Expired && why.Cause == nil {
 		why.Cause = causeOfExpiry(s.renewErr)
 	}
-	k.state, k.err = lockLost, &why
-	if k.cancelLost != nil {
-		k.cancelLost()
-	}
-	l.reportLocked(k, fencelock.Event{Kind: fencelock.EventLose, Start: s.start, Err: k.err})
+	s.lock.notifyLocked(why)
 	switch why.Reason {
 	case fencelock.Expired, fencelock.Closed, fencelock.SessionGone:
 		l.undoLocked(s.entry, s.request) // the server may still have the lease
@@ -117,10 +113,21 @@ func (l *Locker) loseLocked(s *lease, why fencelock.LostError) {
 	l.continueOrForgetLocked(e, false)
 }
 
+// notifyLocked tells the holder and the observer that k is lost.
+func (k *lock) notifyLocked(why fencelock.LostError) {
+	why.Name, why.Token = k.name, k.token
+	k.state, k.err = lockLost, &why
+	if k.cancelLost != nil {
+		k.cancelLost()
+	}
+	k.locker.reportLocked(k, fencelock.Event{Kind: fencelock.EventLose, Start: k.lease.start, Err: k.err})
+}
+
 // endLeaseLocked stops everything that acts on a lease. Its remaining tokens are never used.
 func (l *Locker) endLeaseLocked(s *lease) {
 	s.entry.lease, s.entry.lastHeldHere = nil, time.Now()
 	l.unscheduleRenewalLocked(s)
+	l.endWorkLocked(s)
 	if s.unwatch != nil {
 		s.unwatch()
 	}
