@@ -3,8 +3,8 @@ package semaphore
 import (
 	"context"
 	"errors"
+	"iter"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -40,7 +40,7 @@ const (
 type waiter struct {
 	*Semaphore
 	name  string
-	order []int              // of the slots, random
+	order order              // of the slots, random
 	opts  []fencelock.Option // the caller's
 	once  []fencelock.Option // the same, but Acquire does not wait for a slot that is taken
 
@@ -52,14 +52,14 @@ type waiter struct {
 
 // try asks for each of the slots until it gets one. The Locker repeats an attempt that was neither
 // granted nor refused.
-func (w *waiter) try(ctx context.Context, slots []int) (fencelock.Lock, error) {
+func (w *waiter) try(ctx context.Context, slots iter.Seq[int]) (fencelock.Lock, error) {
 	return w.tryEach(ctx, w.name, slots, w.locker.Acquire, w.once)
 }
 
 // wait returns a slot that is held. ctx ends when the time set by Wait is over.
 func (w *waiter) wait(ctx context.Context) (fencelock.Lock, error) {
 	extra := min(w.n/slotsPerExtraTry, maxExtraTries)
-	if lock, err := w.try(ctx, w.order[1:1+extra]); !errors.Is(err, fencelock.ErrHeld) {
+	if lock, err := w.try(ctx, w.order.span(1, 1+extra)); !errors.Is(err, fencelock.ErrHeld) {
 		return lock, err
 	}
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
@@ -91,11 +91,11 @@ func (w *waiter) queueAndSearch(ctx context.Context) (fencelock.Lock, error) {
 	if lock != nil || err != nil {
 		return lock, err
 	}
-	if lock, err = w.try(ctx, w.order); !errors.Is(err, fencelock.ErrHeld) {
+	if lock, err = w.try(ctx, w.order.span(0, w.n)); !errors.Is(err, fencelock.ErrHeld) {
 		return lock, err
 	}
 	queued, lock, err := race(ctx, func(ctx context.Context) (fencelock.Lock, error) {
-		return w.locker.Acquire(ctx, slot(w.name, w.order[0]), w.opts...)
+		return w.locker.Acquire(ctx, slot(w.name, w.order.at(0)), w.opts...)
 	}, w.poll)
 	if lock == nil {
 		return queued, err
@@ -109,7 +109,7 @@ func (w *waiter) queueAndSearch(ctx context.Context) (fencelock.Lock, error) {
 func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) {
 	// The caller's options are not for the search lock. With MinHold, for example, it would hardly
 	// ever be free.
-	return w.locker.Acquire(ctx, w.name+"/semaphore/search", func(o *option.Set) {
+	return w.locker.Acquire(ctx, w.name+searchSuffix, func(o *option.Set) {
 		if !o.Fixed(option.TTL) { // otherwise the lock belongs to a session, whose TTL applies
 			o.TTL = min(o.TTL, searchTTL)
 			o.Give(option.TTL)
@@ -123,8 +123,8 @@ func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) 
 // poll checks the slots for which w does not queue, a few after each pause, until it gets one.
 func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
-	for others := w.order[1:]; pauses.Sleep(ctx) == nil; others = rotate(others) {
-		if lock, err := w.try(ctx, others[:min(checks, len(others))]); !errors.Is(err, fencelock.ErrHeld) {
+	for round := 0; pauses.Sleep(ctx) == nil; round++ {
+		if lock, err := w.try(ctx, w.order.batch(1, round)); !errors.Is(err, fencelock.ErrHeld) {
 			return lock, err
 		}
 	}
@@ -136,21 +136,15 @@ func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
 func (w *waiter) patrol(ctx context.Context) (fencelock.Lock, error) {
 	defer w.patrols.CompareAndDelete(w.name, w)
 	pauses := backoff.Backoff{Min: patrolPause, Max: patrolPause, Jitter: backoff.Half}
-	for slots := w.order; pauses.Sleep(ctx) == nil; slots = rotate(slots) {
+	for round := 0; pauses.Sleep(ctx) == nil; round++ {
 		if patrol, _ := w.patrols.LoadOrStore(w.name, w); patrol != w {
 			continue
 		}
-		if lock, err := w.try(ctx, slots[:min(checks, len(slots))]); err == nil {
+		if lock, err := w.try(ctx, w.order.batch(0, round)); err == nil {
 			return lock, nil
 		}
 	}
 	return nil, ctx.Err()
-}
-
-// rotate moves the slots that have been checked to the end.
-func rotate(slots []int) []int {
-	checked := min(checks, len(slots))
-	return slices.Concat(slots[checked:], slots[:checked])
 }
 
 // race calls queue and poll at the same time. The first one to return cancels the other, but both may
