@@ -1,10 +1,13 @@
 package s3_test
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"net/http"
+	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +20,7 @@ import (
 	"github.com/fencelock/fencelock/s3"
 )
 
-func publish(ctx context.Context, client *awss3.Client, bucket string, report io.Reader) error {
+func publish(ctx context.Context, client *awss3.Client, bucket string, report io.ReadSeeker) error {
 	locker, err := s3.New(client, bucket, "fencelock/") // or any other backend
 	if err != nil {
 		return err
@@ -45,6 +48,29 @@ func TestCodeOfThePage(t *testing.T) {
 	t.Parallel()
 	b := fakeBucket(t)
 	require.NoError(t, publish(t.Context(), b.admin, b.name, strings.NewReader("north,12")))
+	r, err := b.fence(nil).Get(t.Context(), "report")
+	require.NoError(t, err)
+	require.Equal(t, "north,12", readAll(t, r))
+}
+
+// The SDK rewinds a body to sign it without TLS, and to retry. So a reader that cannot seek would
+// pass a test over TLS, and fail in production.
+func TestCodeOfThePageTakesOnlyAReportThatCanBeSentAgain(t *testing.T) {
+	t.Parallel()
+	report := reflect.TypeOf(publish).In(3)
+	require.False(t, reflect.TypeFor[*bytes.Buffer]().AssignableTo(report))
+
+	b := fakeBucket(t)
+	var failed atomic.Bool
+	client := b.client(func(req *http.Request, server http.RoundTripper) (*http.Response, error) {
+		if writes(req, "/uploads/") && !failed.Swap(true) {
+			_, _ = io.Copy(io.Discard, req.Body)
+			return refuse(req, http.StatusInternalServerError, "InternalError")
+		}
+		return server.RoundTrip(req)
+	})
+	require.NoError(t, publish(t.Context(), client, b.name, bytes.NewReader([]byte("north,12"))))
+	require.True(t, failed.Load())
 	r, err := b.fence(nil).Get(t.Context(), "report")
 	require.NoError(t, err)
 	require.Equal(t, "north,12", readAll(t, r))
