@@ -107,7 +107,15 @@ func (f *folder) swap(ctx context.Context, path string, data []byte, etag string
 
 // putIf writes an object if it has this ETag or, without one, if it is missing.
 func (f *folder) putIf(ctx context.Context, path string, data []byte, etag string) (string, error) {
-	in := &awss3.PutObjectInput{Bucket: &f.bucket, Key: f.key(path), Body: bytes.NewReader(data), ContentType: aws.String("application/json")}
+	in := &awss3.PutObjectInput{
+		Bucket:      &f.bucket,
+		Key:         f.key(path),
+		Body:        bytes.NewReader(data),
+		ContentType: aws.String("application/json"),
+		// The server repeats this header in each reply with the object. Without it, a caching proxy
+		// could answer with an old version, and hide a later token or the holder's own write.
+		CacheControl: aws.String("no-store"),
+	}
 	if etag == "" {
 		in.IfNoneMatch = aws.String("*")
 	} else {
