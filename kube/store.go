@@ -51,13 +51,34 @@ func (s store) Get(ctx context.Context, key string) (cas.Snapshot, error) {
 	if err != nil {
 		return cas.Snapshot{}, fmt.Errorf("the Lease %s: %w", key, err)
 	}
-	snapshot := cas.Snapshot{Data: rec.Encode(), Version: versionOf(lease.Metadata), Now: now}
-	for _, manager := range lease.Metadata.ManagedFields { // the only times that the server sets
-		if manager.Time.After(snapshot.Written) {
-			snapshot.Written = manager.Time
+	return cas.Snapshot{
+		Data:    rec.Encode(),
+		Version: versionOf(lease.Metadata),
+		Now:     now,
+		Written: writtenAt(rec, lease.Metadata.ManagedFields),
+	}, nil
+}
+
+// writtenAt returns the time from which the TTL of rec counts. managedFields has the only times
+// that the server sets.
+//
+// For a held lock, that is the latest write of any manager, because the holder may be client-go,
+// and a time that is too early would make two holders. A MinHold counts from our own write, or a
+// new label would start it again.
+func writtenAt(rec casrecord.Record, managers []managedFields) time.Time {
+	var latest, ours time.Time
+	for _, m := range managers {
+		if m.Time.After(latest) {
+			latest = m.Time
+		}
+		if m.Manager == fieldManager && m.Time.After(ours) {
+			ours = m.Time
 		}
 	}
-	return snapshot, nil
+	if rec.Kept && !ours.IsZero() { // a restored Lease may have no entry of ours
+		return ours
+	}
+	return latest
 }
 
 // untracked ends the version of a Lease without managedFields, so that Put knows it.
