@@ -7,7 +7,6 @@ import (
 
 	"github.com/go-co-op/gocron/v2"
 
-	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/gocronlock"
 	"github.com/fencelock/fencelock/mem"
 )
@@ -16,7 +15,7 @@ func ExampleLocker() {
 	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
 
 	s, err := gocron.NewScheduler(gocron.WithDistributedLocker(
-		gocronlock.Locker(locker, fencelock.MinHold(time.Minute))))
+		gocronlock.Locker(locker, time.Minute)))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -35,7 +34,7 @@ func ExampleLocker_interval() {
 
 	const period = 10 * time.Minute
 	_, err = s.NewJob(gocron.DurationJob(period), gocron.NewTask(report), gocron.WithName("report"),
-		gocron.WithDistributedJobLocker(gocronlock.Locker(locker, fencelock.MinHold(period-5*time.Second))))
+		gocron.WithDistributedJobLocker(gocronlock.Locker(locker, period-5*time.Second)))
 	fmt.Println(err, s.Shutdown())
 	// Output: <nil> <nil>
 }

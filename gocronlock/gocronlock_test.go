@@ -27,11 +27,11 @@ func TestMain(m *testing.M) { testserver.Main(m) }
 func TestAJobRunsOncePerPeriod(t *testing.T) {
 	const periods = 100
 	for name, c := range map[string]struct {
-		opts []fencelock.Option
-		runs int
+		minHold time.Duration
+		runs    int
 	}{
-		"with MinHold":    {[]fencelock.Option{fencelock.MinHold(300 * time.Millisecond)}, periods},
-		"without MinHold": {nil, 3 * periods}, // this is what gocron#841 reports
+		"with MinHold":    {300 * time.Millisecond, periods},
+		"without MinHold": {0, 3 * periods}, // this is what gocron#841 reports
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestAJobRunsOncePerPeriod(t *testing.T) {
 				for range 3 {
 					locker, err := mem.New(server)
 					require.NoError(t, err)
-					s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, c.opts...)))
+					s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, c.minHold)))
 					require.NoError(t, err)
 					_, err = s.NewJob(gocron.DurationJob(500*time.Millisecond), gocron.NewTask(func() { runs.Add(1) }), gocron.WithName("report"))
 					require.NoError(t, err)
@@ -90,7 +90,7 @@ func TestAnIntervalNeedsAMinHoldJustBelowItsPeriod(t *testing.T) {
 					s, err := gocron.NewScheduler()
 					require.NoError(t, err)
 					_, err = s.NewJob(c.job, gocron.NewTask(func() { runs <- time.Now() }), gocron.WithName("report"),
-						gocron.WithDistributedJobLocker(gocronlock.Locker(locker, fencelock.MinHold(c.minHold))))
+						gocron.WithDistributedJobLocker(gocronlock.Locker(locker, c.minHold)))
 					require.NoError(t, err)
 					s.Start()
 					all = append(all, s)
@@ -118,7 +118,7 @@ func TestALostRequestDoesNotStopTheSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		locker, err := mem.New(mem.NewServer())
 		require.NoError(t, err)
-		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker)))
+		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, 0)))
 		require.NoError(t, err)
 		var runs atomic.Int32
 		_, err = s.NewJob(gocron.DurationJob(time.Second), gocron.NewTask(func() { runs.Add(1) }), gocron.WithName("report"))
@@ -142,7 +142,7 @@ func TestAJobRunsOnceOnRedis(t *testing.T) {
 		client := goredis.NewClient(&goredis.Options{Addr: server.Addr(), ReadTimeout: time.Minute})
 		locker, err := redis.New(client)
 		require.NoError(t, err)
-		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, fencelock.MinHold(time.Hour))))
+		s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(locker, time.Hour)))
 		require.NoError(t, err)
 		_, err = s.NewJob(gocron.OneTimeJob(gocron.OneTimeJobStartDateTime(start.Add(time.Duration(i)*60*time.Millisecond))),
 			gocron.NewTask(func() { runs.Add(1) }), gocron.WithName("report"),
@@ -201,8 +201,23 @@ func TestTheLeaderRunsAllJobs(t *testing.T) {
 	})
 }
 
+// Whoever upgrades by inserting a 0 before the option must not lose the hold.
+func TestAMinHoldAmongTheOptionsIsNotDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locker, err := mem.New(mem.NewServer())
+		require.NoError(t, err)
+		jobs := gocronlock.Locker(locker, 0, fencelock.MinHold(time.Minute))
+		lock, err := jobs.Lock(t.Context(), "report")
+		require.NoError(t, err)
+		require.NoError(t, lock.Unlock(t.Context()))
+		_, err = jobs.Lock(t.Context(), "report")
+		require.ErrorIs(t, err, fencelock.ErrHeld)
+		require.NoError(t, locker.Close(t.Context()))
+	})
+}
+
 func TestBadInput(t *testing.T) {
-	_, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(nil)))
+	_, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.Locker(nil, 0)))
 	require.ErrorIs(t, err, gocron.ErrWithDistributedLockerNil)
 	_, err = gocron.NewScheduler(gocron.WithDistributedElector(gocronlock.Elector(nil)))
 	require.ErrorIs(t, err, gocron.ErrWithDistributedElectorNil)
@@ -211,7 +226,7 @@ func TestBadInput(t *testing.T) {
 	server.Fail(errors.New("a request was sent"))
 	locker, err := mem.New(server)
 	require.NoError(t, err)
-	_, err = gocronlock.Locker(locker, fencelock.MinHold(-1)).Lock(t.Context(), "report")
+	_, err = gocronlock.Locker(locker, -1).Lock(t.Context(), "report")
 	require.ErrorContains(t, err, "option MinHold(-1ns) is negative")
 }
 
