@@ -171,6 +171,8 @@ var otherOperations = map[string]func(t *trial){
 	"Next":                 func(t *trial) { nextOperation(t, mysql.NewTokens) },
 	"optimistic Next":      func(t *trial) { nextOperation(t, mysql.NewOptimisticTokens) },
 	"WithFence":            withFenceOperation,
+	"WithFence that fails": failingFenceOperation(),
+	"Strict that fails":    failingFenceOperation(mysql.Strict()),
 	"WithTxLock":           withTxLockOperation(),
 	"WithTxLock with Wait": withTxLockOperation(fencelock.Wait(0)),
 	"TxLock": func(t *trial) {
