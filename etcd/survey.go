@@ -81,7 +81,7 @@ func takeSurvey(ctx context.Context, client *clientv3.Client) (s survey, err err
 
 // ask asks one endpoint, on a connection of its own, because the client's takes turns among all.
 func ask(ctx context.Context, client *clientv3.Client, endpoint string) (a answer) {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	ctx, cancel := context.WithTimeout(withoutHeaders(ctx), surveyTimeout)
 	defer cancel()
 	// Dial takes no context. With the option grpc.WithBlock, it waits for the client's DialTimeout,
 	// or until the client is closed. Only then does the goroutine outlast us.
