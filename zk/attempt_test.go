@@ -61,3 +61,22 @@ func TestARenewalOfTwoSessionsLosesOnlyTheLocksOfTheEndedOne(t *testing.T) {
 	require.NoError(t, errs[1])
 	require.NoError(t, d.Release(ctx, rs[1], gs[1]))
 }
+
+// A listing without a predecessor may come from a server that is behind. Unless a write has been
+// confirmed lately, only the leader can tell that the node and its session still exist.
+func TestNoGrantIfTheLeaderDoesNotConfirmTheNode(t *testing.T) {
+	t.Parallel()
+	l, err := New([]string{testserver.SharedZooKeeper(t).Addr()})
+	d, ctx := testlock.Open(t, l, err).driver, testlock.Long(t)
+	a, err := d.newAttempt(lease.Request{
+		Key: l.engine.Key(testserver.Prefix(t)), Attempt: strings.Repeat("1", idLength), Tokens: 1,
+	})
+	require.NoError(t, err)
+	defer d.forget(a)
+	a.node, a.zxid = nodeName(a.request)+"0000000000", 1 // the leader has no such node
+	require.Zero(t, a.session.Confirmed())
+
+	_, err = d.hold(ctx, a)
+	require.ErrorIs(t, err, fencelock.ErrLost)
+	require.NotEqual(t, holding, a.state)
+}

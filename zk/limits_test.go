@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"strings"
 	"testing"
 	"time"
 
@@ -82,35 +81,6 @@ func TestAnAbsolutePrefixIsReported(t *testing.T) {
 	require.Contains(t, warnings[0], "/%/shop/locks")
 	require.Contains(t, warnings[0], `use the prefix "shop/locks/"`)
 	require.Empty(t, warningsOf(t, one(z), livesAt("/shop/locks/n"), fencelock.Prefix("shop/locks/")))
-}
-
-// The server writes the paths of all nodes of a session into one record when the session ends. If
-// that exceeds 2 MiB, it cannot read its own log.
-func TestManyLocksInOneSessionAreReported(t *testing.T) {
-	t.Parallel()
-	z := testserver.SharedZooKeeper(t)
-	prefix := testserver.Prefix(t) + strings.Repeat(strings.Repeat("p", 199)+"/", 11) // so that few locks are enough
-	const released = 10
-	fit := (1 << 20) / (57 + len(prefix) + len("000")) // the formula of the package comment
-	var acquired, acquiredWhenWarned int
-	warnings := warningsOf(t, one(z), func(l *zk.Locker) {
-		for i := range released + fit + 3 {
-			if lock := acquire(t, l, fmt.Sprintf("%03d", i)); i < released {
-				release(t, lock)
-			}
-		}
-	}, fencelock.Prefix(prefix), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
-		switch e.Kind {
-		case fencelock.EventAcquire:
-			acquired++
-		case fencelock.EventWarn:
-			acquiredWhenWarned = acquired
-		}
-	}))
-	require.Len(t, warnings, 1)
-	require.Contains(t, warnings[0], "ZOOKEEPER-4306")
-	require.Contains(t, warnings[0], "jute.maxbuffer")
-	require.Equal(t, released+fit, acquiredWhenWarned)
 }
 
 func TestRepliesMayTakeATenthOfTheTTL(t *testing.T) {

@@ -20,7 +20,9 @@ var errNoNewQueue = errors.New("zk: the server has not created the container")
 // lock. It returns false and no error if the server refuses that, for example because the container
 // exists.
 func (d *driver) enterNewQueue(ctx context.Context, a *attempt) (entered bool, err error) {
+	d.lookAtBacklog(ctx, a.session)
 	err = d.createNode(ctx, a, a.createWithContainer)
+	a.deletesContainer = err == nil && !a.request.Shared && d.hasBacklog.Load()
 	if errors.Is(err, errNoNewQueue) {
 		return false, nil
 	}
