@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -56,11 +55,13 @@ func TestAnExpiryPointsToAnExhaustedPool(t *testing.T) {
 		t.Skip("long: make test-long runs it")
 	}
 	t.Parallel()
-	client := dial(t, testserver.StartRedis(t).Addr(), func(o *goredis.Options) { o.PoolSize = 1 })
+	client := dial(t, testserver.StartRedis(t).Addr(), poolOf(2))
 	lock := acquire(t, open(t, client), "n", fencelock.TTL(3*time.Second))
-	only := client.Conn()
-	defer only.Close()
-	require.NoError(t, only.Ping(long(t)).Err())
+	for range 2 {
+		taken := client.Conn()
+		t.Cleanup(func() { _ = taken.Close() })
+		require.NoError(t, taken.Ping(long(t)).Err())
+	}
 	lost := testlock.Lost(t, lock, time.Minute)
 	require.Equal(t, fencelock.Expired, lost.Reason)
 	require.ErrorContains(t, lost, "the last renewal got no connection")

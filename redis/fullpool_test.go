@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,20 +19,30 @@ import (
 	"github.com/fencelock/fencelock/redis"
 )
 
-// stalled returns a Locker whose client sends no script until resume is called. An attempt for the
-// name "sent" waits in that client, and its caller has given up.
+// stalled returns a Locker whose client sends no script until resume is called. For each of its two
+// connections, an attempt for a name that begins with "sent" waits in that client, and its caller
+// has given up.
 func stalled(t *testing.T, s *testserver.Redis, opts ...fencelock.Option) (l *redis.Locker, resume func()) {
-	client := dial(t, s.Addr(), func(o *goredis.Options) { o.PoolSize = 1 })
+	client := dial(t, s.Addr(), poolOf(2))
 	first, giveUp := context.WithCancel(testlock.Long(t))
 	stall, resume := context.WithCancel(t.Context())
+	var waiting atomic.Int32
 	client.AddHook(around(func(ctx context.Context, _ []goredis.Cmder, next func(context.Context) error) error {
-		giveUp()
+		if waiting.Add(1) == 2 {
+			giveUp()
+		}
 		<-stall.Done()
 		return next(ctx)
 	}))
 	l = open(t, client, fencelock.TTL(time.Hour))
-	_, err := l.Acquire(first, "sent", opts...)
-	require.ErrorIs(t, err, context.Canceled)
+	var callers sync.WaitGroup
+	for _, name := range []string{"sent1", "sent2"} {
+		callers.Go(func() {
+			_, err := l.Acquire(first, name, opts...)
+			assert.ErrorIs(t, err, context.Canceled)
+		})
+	}
+	callers.Wait()
 	return l, resume
 }
 
@@ -45,7 +56,7 @@ func TestAnUndoOutlastsAStallThatIsLongerThanTheTTL(t *testing.T) {
 			l, resume := stalled(t, s, opts...)
 			time.AfterFunc(1500*time.Millisecond, resume)
 			require.NoError(t, l.Close(testlock.Long(t)))
-			require.Len(t, s.Do("KEYS", "*:"+strings.Repeat("[0-9a-f]", 32)+":*"), 1, "the tombstone")
+			require.Len(t, s.Do("KEYS", "*:"+strings.Repeat("[0-9a-f]", 32)+":*"), 2, "the tombstones")
 		})
 	}
 }
@@ -67,5 +78,5 @@ func TestOnlyTheAttemptsThatLeftOurQueueAreUndoneAfterAStall(t *testing.T) {
 
 	require.Empty(t, s.Do("KEYS", "*queued*"), "neither a counter nor a tombstone")
 	require.NotEmpty(t, s.Do("KEYS", "*sent*"))
-	require.Zero(t, s.Do("EXISTS", "fencelock/sent"))
+	require.Zero(t, s.Do("EXISTS", "fencelock/sent1", "fencelock/sent2"))
 }

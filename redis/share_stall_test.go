@@ -19,8 +19,8 @@ func TestAnUnsentReleaseOfAShareIsDroppedWhenItsCallerGivesUp(t *testing.T) {
 	g := mustTry(t, d, r)
 	g.State = grantState{mayHaveDuplicate: false} // after a slow grant, the release must stay queued
 
-	// A client that has never had a reply counts as stalled at once, so our calls stay queued.
-	client := goredis.NewClient(&goredis.Options{Addr: s.Addr(), PoolSize: 1, ReadTimeout: time.Minute})
+	// Once a call waits on each connection of the client, further ones stay in our queue.
+	client := goredis.NewClient(&goredis.Options{Addr: s.Addr(), PoolSize: 2, ReadTimeout: time.Minute})
 	t.Cleanup(func() { _ = client.Close() })
 	l, err := New(client)
 	testlock.Open(t, l, err)
@@ -31,8 +31,13 @@ func TestAnUnsentReleaseOfAShareIsDroppedWhenItsCallerGivesUp(t *testing.T) {
 	}
 
 	s.Pause()
-	_, err = l.driver.Try(brief(), attempt("2", false)) // occupies the only connection
-	require.ErrorIs(t, err, context.DeadlineExceeded)
+	for i, id := range []string{"2", "3"} { // these occupy both connections
+		testlock.Eventually(t, func() bool {
+			_, err = l.driver.Try(brief(), attempt(id, false))
+			return int(client.PoolStats().TotalConns) > i
+		}, "the attempt has a connection")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	}
 	require.ErrorIs(t, l.driver.Release(brief(), r, g), context.DeadlineExceeded)
 	s.Resume()
 	require.NoError(t, l.Close(testlock.Long(t))) // waits for all queued calls

@@ -3,6 +3,7 @@ package redisnode
 import (
 	"cmp"
 	"context"
+	"errors"
 	"runtime"
 	"sync"
 	"weak"
@@ -69,4 +70,22 @@ func poolSize(server Client) int {
 		return min(c.Options().PoolSize, limit)
 	}
 	return c.Options().PoolSize
+}
+
+var errOneConnection = errors.New("the Redis client may open only one connection, and if that is " +
+	"dropped silently, renewals wait behind it until all locks are lost; " +
+	"raise PoolSize and MaxActiveConns to at least 2, or leave them unset")
+
+// CheckPool returns an error if the client's pool is too small for a Locker. It passes a wrapper
+// that hides the client's options.
+func (n *Node) CheckPool() error {
+	if c, ok := n.client.(interface{ Options() *redis.ClusterOptions }); ok {
+		if c.Options().PoolSize == 1 || c.Options().MaxActiveConns == 1 { // both count for each server
+			return errOneConnection
+		}
+	}
+	if poolSize(n.client) == 1 {
+		return errOneConnection
+	}
+	return nil
 }
