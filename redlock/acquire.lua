@@ -4,16 +4,22 @@
 -- KEYS  the lock; what this node remembers about it (a hash); the queue of those who wait (a sorted set)
 -- ARGV  the attempt, the first and last token of the block, TTL in ms; if the attempt waits, also its channel and its place
 --
--- The answer is "accepted", or "new" if the node has accepted and may have remembered no token before. Otherwise it is the
+-- The answer is "accepted", or "new" if the node has accepted and may have remembered no token
+-- before. The node's uptime in seconds follows, unless it refuses INFO. Otherwise the answer is the
 -- reason (held, stale or ahead), the last token accepted (0: none), this node's clock, for how many ms the lock is held
 -- (-2: it is not), and the attempt that has it. If the text of that holder is known, it follows.
 local attempt, first, last, ttl, channel, place = unpack(ARGV)
 local value = attempt .. ':' .. first .. ':' .. last
+local function withUptime(answer)
+  local info = redis.pcall('INFO', 'server')
+  local seconds = type(info) == 'string' and string.match(info, 'uptime_in_seconds:(%-?%d+)')
+  return seconds and answer .. ' ' .. seconds or answer
+end
 local lock = redis.call('GET', KEYS[1])
 if lock == value then
   -- A copy of the request must not prolong the lock, because the client counts the TTL from the first. If the answer to the
   -- first was lost, it may have been "new".
-  return 'new'
+  return withUptime('new')
 end
 
 local counter, unreleased = unpack(redis.call('HMGET', KEYS[2], 'counter', 'unreleased'))
@@ -61,4 +67,4 @@ if not counter or math.floor(last / day) > math.floor(counter / day) then
 end
 if place then redis.call('ZREM', KEYS[3], attempt .. channel) end
 redis.call('SET', KEYS[1], value, 'PX', ttl)
-return counter and 'accepted' or 'new'
+return withUptime(counter and 'accepted' or 'new')

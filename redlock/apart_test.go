@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -29,7 +30,7 @@ func startApart(t *testing.T, days ...fencelock.Token) ensemble {
 func slowToAccept(nodes []redis.UniversalClient) []redis.UniversalClient {
 	isAccepted := func(c redis.Cmder) bool {
 		cmd, ok := c.(*redis.Cmd)
-		return ok && cmd.Val() == replyAccepted
+		return ok && strings.HasPrefix(fmt.Sprint(cmd.Val()), replyAccepted)
 	}
 	for _, node := range nodes {
 		node.AddHook(hook(func(_ context.Context, cmds []redis.Cmder, send func() error) error {
@@ -160,7 +161,7 @@ func TestAClientWhoseClockIsBehindDoesNotSeeTheNodesAsApart(t *testing.T) {
 	now := clockNow()
 	low := now - 3*day
 	votes := []vote{{verdict: accepted, counter: low}, {verdict: stale, counter: now, now: now}, {}}
-	require.False(t, (&ballot{block{low, low}, votes}).isApart())
+	require.False(t, (&ballot{block: block{low, low}, votes: votes}).isApart())
 }
 
 func TestABallotWaitsForMoreVotesOnlyIfTheNodesAreApart(t *testing.T) {
@@ -183,8 +184,8 @@ func TestABallotWaitsForMoreVotesOnlyIfTheNodesAreApart(t *testing.T) {
 		"a majority can do without a node": {[]vote{near, near, near, far, late}, outdated},
 		"the lock is contended":            {[]vote{near, taken, late}, outdated},
 	} {
-		require.Equal(t, c.want, (&ballot{block{now, now}, c.votes}).result(1), what)
-		require.NotEqual(t, undecided, (&ballot{block{now, now}, c.votes}).result(0), what)
+		require.Equal(t, c.want, (&ballot{block: block{now, now}, votes: c.votes}).result(1), what)
+		require.NotEqual(t, undecided, (&ballot{block: block{now, now}, votes: c.votes}).result(0), what)
 	}
 }
 

@@ -24,6 +24,7 @@ type vote struct {
 	verdict
 	counter fencelock.Token // the last token that the node has accepted, 0 if it remembers none
 	isNew   bool            // accepted: the node may have remembered no token before
+	uptime  time.Duration   // accepted: since the node has started, see restart.go
 
 	knownClock fencelock.Token // from any refusal of the node in this round, or 0
 
@@ -62,17 +63,20 @@ const (
 	won              // a majority has accepted the block
 	outdated         // a higher block may succeed
 	refused          // somebody else has the lock at a majority of the nodes
-	split            // nobody has a majority
+	split            // nobody has a majority that we can trust
 )
 
 // ballot collects the votes on one proposal and decides what follows from them. It knows neither the network nor a
 // clock, so tests can run it against any order of messages.
 type ballot struct {
 	block
-	votes []vote // by node
+	votes []vote        // by node
+	ttl   time.Duration // for how long another holder may count on a vote that a restart has erased
 }
 
-func newBallot(nodes int, b block) *ballot { return &ballot{b, make([]vote, nodes)} }
+func newBallot(nodes int, b block, ttl time.Duration) *ballot {
+	return &ballot{block: b, votes: make([]vote, nodes), ttl: ttl}
+}
 
 func (b *ballot) quorum() int { return len(b.votes)/2 + 1 }
 
@@ -92,8 +96,12 @@ func (b *ballot) result(missing int) result {
 		if b.isBehind() {
 			return outdated
 		}
-		if forgotten && missing > 0 {
+		doubtful := b.isDoubtful()
+		if (forgotten || doubtful) && missing > 0 {
 			return undecided
+		}
+		if doubtful && b.has(held) {
+			return split
 		}
 		return won
 	case of[accepted]+missing >= b.quorum():

@@ -35,7 +35,7 @@ func TestWhatVotesAmountTo(t *testing.T) {
 		"a node has forgotten its tokens, and one may know":  {[]vote{forgetful, yes, none}, 1, undecided},
 		"a node has forgotten its tokens, and nobody knows":  {[]vote{forgetful, yes, none}, 0, won},
 	} {
-		require.Equal(t, c.want, (&ballot{b, c.votes}).result(c.missing), what)
+		require.Equal(t, c.want, (&ballot{block: b, votes: c.votes}).result(c.missing), what)
 	}
 }
 

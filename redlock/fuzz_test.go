@@ -27,7 +27,7 @@ func FuzzAnswers(f *testing.F) {
 		var tokens lastTokens
 		proposal := tokens.firstProposal("x", 0, 1<<50, 10)
 		for range maxProposals {
-			ballot := newBallot(3, proposal)
+			ballot := newBallot(3, proposal, 0)
 			for node := range ballot.votes {
 				ballot.votes[node] = v
 			}

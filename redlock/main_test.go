@@ -44,11 +44,19 @@ func TestMain(m *testing.M) {
 // ensemble is a set of independent servers.
 type ensemble []*testserver.Redis
 
+// start returns nodes that have started together. After a stall between two of them, the later one
+// would count as restarted, so then it starts all again.
 func start(tb testing.TB, n int, args ...string) ensemble {
 	tb.Helper()
-	e := make(ensemble, n)
+	e, began := make(ensemble, n), time.Now()
 	for i := range e {
 		e[i] = testserver.StartRedis(tb, args...)
+	}
+	if time.Since(began) > uptimeError {
+		for _, s := range e {
+			s.Kill()
+			s.Restart()
+		}
 	}
 	return e
 }

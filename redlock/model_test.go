@@ -15,20 +15,21 @@ type model struct {
 	counter  fencelock.Token
 	released []string        // the last attempts that have released the lock, the latest first
 	now      fencelock.Token // the node's clock
+	uptime   time.Duration
 
 	acceptsEqual bool // a fault: accepts what is equal to the counter
 }
 
 func (m *model) acquire(attempt string, b block) vote {
 	if m.attempt == attempt && m.block == b {
-		return vote{verdict: accepted, counter: b.last, isNew: true}
+		return vote{verdict: accepted, counter: b.last, isNew: true, uptime: m.uptime}
 	}
 	if v := m.judge(attempt, b); v != accepted {
 		return vote{verdict: v, counter: m.counter, now: m.now, holder: m.attempt}
 	}
 	isNew := m.counter == 0
 	m.attempt, m.block, m.counter = attempt, b, b.last
-	return vote{verdict: accepted, counter: b.last, isNew: isNew}
+	return vote{verdict: accepted, counter: b.last, isNew: isNew, uptime: m.uptime}
 }
 
 func (m *model) judge(attempt string, b block) verdict {
@@ -94,6 +95,14 @@ func (m *model) renew(attempt string, b block) standing {
 func (m *model) expire() { m.attempt = "" }
 
 // wipe is what happens if the node forgets everything.
-func (m *model) wipe() { *m = model{now: m.now} }
+func (m *model) wipe() { *m = model{now: m.now, uptime: m.uptime} }
+
+// restart is what happens if a node without an append-only file starts again.
+func (m *model) restart() {
+	m.wipe()
+	if m.uptime != unknownUptime {
+		m.uptime = 0
+	}
+}
 
 const hour = fencelock.Token(time.Hour / time.Microsecond)

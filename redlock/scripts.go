@@ -90,10 +90,11 @@ func voteOf(res redisnode.Result, b block) (vote, error) {
 		return vote{}, unsentError{res.Err}
 	case res.Err != nil:
 		return vote{}, res.Err
-	case res.Value == replyAccepted || res.Value == replyNew:
-		return vote{verdict: accepted, counter: b.last, isNew: res.Value == replyNew}, nil
 	}
 	text, _ := res.Value.(string)
+	if word, seconds, _ := strings.Cut(text, " "); word == replyAccepted || word == replyNew {
+		return vote{verdict: accepted, counter: b.last, isNew: word == replyNew, uptime: parseUptime(seconds)}, nil
+	}
 	f := strings.SplitN(text, " ", 5)
 	refusal := map[string]verdict{replyHeld: held, replyStale: stale, replyAhead: ahead}[f[0]]
 	if len(f) < 5 || refusal == silent {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -106,6 +107,11 @@ type world struct {
 	grants   []grant
 	attempts int
 
+	// If restarting is set, that node restarts once, and nothing else depends on time. Then the world
+	// checks that there is one holder, instead of the tokens.
+	restarting   *model
+	hasRestarted bool
+
 	// Faults.
 	addsProposals, minorityWins, forgets, releasesWithoutToken, keepsNoFloor, returnsBeforeLower bool
 }
@@ -172,8 +178,8 @@ func (w *world) run() string {
 		}
 		bad := ""
 		switch w.IntN(4 * len(w.nodes)) {
-		case 0: // a lock expires
-			w.nodes[w.IntN(len(w.nodes))].expire()
+		case 0:
+			w.loseALock()
 		case 1, 2, 3:
 			bad = w.act(w.IntN(len(w.clients)), now)
 		default:
@@ -186,6 +192,17 @@ func (w *world) run() string {
 		}
 	}
 	return ""
+}
+
+// loseALock lets a lock expire, or restarts a node.
+func (w *world) loseALock() {
+	switch {
+	case w.restarting == nil:
+		w.nodes[w.IntN(len(w.nodes))].expire()
+	case !w.hasRestarted && w.IntN(4) == 0:
+		w.restarting.restart()
+		w.hasRestarted = true
+	}
 }
 
 // act lets a client do something on its own.
@@ -210,7 +227,7 @@ func (w *world) act(i int, now fencelock.Token) string {
 		}
 		c.proposer = &proposer{tokens: &c.tokens, key: "x", size: 1 + w.IntN(6)}
 		w.propose(i, c.proposer.first(now+c.skew))
-	case w.IntN(3) == 0: // has waited long enough
+	case w.restarting == nil && w.IntN(3) == 0: // has waited long enough
 		return w.decide(i, c.ballot.result(0), now)
 	}
 	return ""
@@ -218,7 +235,7 @@ func (w *world) act(i int, now fencelock.Token) string {
 
 func (w *world) propose(i int, b block) {
 	c := w.clients[i]
-	c.ballot, c.missing = newBallot(len(w.nodes), b), len(w.nodes)
+	c.ballot, c.missing = newBallot(len(w.nodes), b, time.Minute), len(w.nodes)
 	for n := range w.nodes {
 		w.messages = append(w.messages, message{client: i, node: n, attempt: c.attempt, block: b})
 	}
@@ -257,7 +274,7 @@ func (w *world) deliver(now fencelock.Token) string {
 		w.messages[k] = w.messages[len(w.messages)-1]
 		w.messages = w.messages[:len(w.messages)-1]
 	}
-	if w.IntN(12) == 0 {
+	if w.restarting == nil && w.IntN(12) == 0 {
 		return ""
 	}
 	n, c := w.nodes[m.node], w.clients[m.client]
@@ -277,7 +294,7 @@ func (w *world) deliver(now fencelock.Token) string {
 	case !m.answer:
 		had := n.attempt == m.attempt
 		m.vote, m.answer = n.acquire(m.attempt, m.block), true
-		if last, ok := w.ended[m.node][m.attempt]; ok && !had && m.vote.verdict == accepted && (m.block.last <= last || w.releasesWithoutToken) {
+		if last, ok := w.ended[m.node][m.attempt]; ok && n != w.restarting && !had && m.vote.verdict == accepted && (m.block.last <= last || w.releasesWithoutToken) {
 			return fmt.Sprintf("node %d has ended attempt %s up to token %d, and accepts %d from it", m.node, m.attempt, last, m.block)
 		}
 		w.messages = append(w.messages, m)
@@ -322,6 +339,9 @@ func (w *world) decide(i int, r result, now fencelock.Token) (bad string) {
 		if g.first <= c.known {
 			bad = fmt.Sprintf("the tokens %d were granted after %d", g.block, c.known)
 		}
+		if w.restarting != nil { // a node that loses its data can break the rules for tokens
+			bad = w.checkOneHolder()
+		}
 		w.grants = append(w.grants, g)
 	default:
 		if w.IntN(2) == 0 { // another round, as after a split vote or in the queue
@@ -333,4 +353,11 @@ func (w *world) decide(i int, r result, now fencelock.Token) (bad string) {
 		c.ballot = nil
 	}
 	return bad
+}
+
+func (w *world) checkOneHolder() (bad string) {
+	if count(w.clients, func(c *simClient) bool { return c.holds }) > 1 {
+		return "there are two holders"
+	}
+	return ""
 }

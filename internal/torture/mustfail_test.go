@@ -71,6 +71,10 @@ var sabotages = []sabotage{
 		},
 	},
 	{
+		"a node that has restarted is trusted", "redlock", "one holder",
+		[]edit{{"redlock/restart.go", "return trusted < b.quorum()", "return trusted < 0"}},
+	},
+	{
 		"an attempt of unknown result is not cleaned up", "./etcd", "TestConformance/CancelledAcquireFreesTheLockAtOnce",
 		[]edit{{"internal/lease/retry.go", "return l.driver.Undo(ctx, r) })", "return nil })"}},
 	},

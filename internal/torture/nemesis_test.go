@@ -126,6 +126,7 @@ func (n *nemesis) evils() []evil {
 	record("deletion", n.w.remove)
 	record("reaping", n.w.reap)
 	more("wipe", n.w.wipe != nil, true, n.w.wipe)
+	more("amnesia", n.w.voters != nil, false, n.amnesia)
 	more("failover", n.w.failover != nil, true, n.w.failover)
 	more("planned-failover", n.w.planned != nil, false, n.w.planned)
 	more("node-hang", n.w.redundant, false, n.hang)

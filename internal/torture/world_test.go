@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
 )
 
 type locker interface {
@@ -50,6 +51,8 @@ type world struct {
 	terminate func()            // a session at the server
 	session   bool              // a hold is a session, and ends with it
 	pings     bool              // the holder finds out only by a ping that its session has ended
+
+	voters []*testserver.Redis // the nodes of Redlock, of which one can restart without its data
 
 	residue func() []string // what is left of locks
 }
