@@ -59,14 +59,14 @@ func (d desk) glob(pattern string) []string {
 func TestReplaceTakesTheInputOrTheOutputOfAProgram(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	require.Empty(t, d.must(0, `printf 'a\0b' | fencelock replace f`, "FENCELOCK_TOKEN=8"))
+	require.Empty(t, d.must(0, `printf 'a\0b' >new; fencelock replace f <new`, "FENCELOCK_TOKEN=8"))
 	require.Equal(t, "a\x00b", d.read("f"))
 	require.Empty(t, d.must(0, `printf c | fencelock replace f --token 010 -- cat f -`, "FENCELOCK_TOKEN=1"))
 	require.Equal(t, "a\x00bc", d.read("f"))
 	require.Equal(t, []string{"f.fence/10"}, d.glob("f.fence/*"))
 
-	d.must(0, `echo 'printf "[%s]" "$@"' >job; chmod +x job; fencelock replace --token 1 ' g ' -- ./job --token -- ''`)
-	require.Equal(t, "[--token][--][]", d.read(" g "))
+	d.must(0, `echo 'printf "[%s]" "$@"' >job; chmod +x job; fencelock replace --token 1 'g h' -- ./job --token -- ''`)
+	require.Equal(t, "[--token][--][]", d.read("g h"))
 	d.must(0, `fencelock replace --token 1 big -- head -c 3000000 /dev/zero`)
 	require.Len(t, d.read("big"), 3_000_000)
 }
@@ -75,7 +75,7 @@ func TestAStaleTokenChangesNothing(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	require.Empty(t, d.must(0, `fencelock admit f --token 9`))
-	for _, text := range []string{`fencelock admit f`, `echo new | fencelock replace f`, `fencelock replace f -- touch ran`} {
+	for _, text := range []string{`fencelock admit f`, `fencelock replace f <f`, `fencelock replace f -- touch ran`} {
 		require.Contains(t, d.must(exitLost, text, "FENCELOCK_TOKEN=8"), "token 8 is stale")
 	}
 	require.Contains(t, d.must(exitLost, `fencelock admit --json --token 8 f`), `"code":70`)
@@ -111,7 +111,6 @@ func TestAFailedProgramLeavesTheFile(t *testing.T) {
 		`fencelock replace f -- sh -c 'echo half; kill -KILL $$'`: 128 + 9,
 		`fencelock replace f -- ./missing`:                        exitNotFound,
 		`fencelock replace f -- ./f`:                              exitNotRunnable,
-		`fencelock replace f <.`:                                  exitFile,
 		`ulimit -f 8; fencelock replace f -- yes`:                 exitFile,
 	} {
 		require.NotEmpty(t, d.must(want, text, "FENCELOCK_TOKEN=1"))
@@ -122,22 +121,31 @@ func TestAFailedProgramLeavesTheFile(t *testing.T) {
 
 func TestASignalLeavesTheFileAndNoDraft(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ text, last string }{
-		"input":   {`mkfifo in; echo ready >&2; exec "$SELF" replace f <>in`, "ready\n"},
-		"program": {`exec "$SELF" replace f -- sh -c 'trap "echo told >&2; exit 0" TERM; echo half; echo ready >&2; ` + idle + `'`, "told\n"},
+	d := newDesk(t)
+	cmd := d.sh(`exec "$SELF" replace f -- sh -c 'trap "echo told >&2; exit 0" TERM
+		echo half; echo ready >&2; `+idle+`'`, "FENCELOCK_TOKEN=1")
+	testlock.Eventually(t, func() bool { return cmd.err.String() != "" && len(d.glob("f.fence/1.*")) == 1 }, "it writes")
+	cmd.signal(syscall.SIGTERM)
+	code, _, stderr := cmd.wait()
+	require.Equal(t, 128+15, code, stderr)
+	require.Contains(t, stderr, "told\n")
+	require.Equal(t, "old", d.read("f"))
+	require.Empty(t, d.glob("f.fence/*.*"))
+}
+
+func TestReplaceRefusesAPipe(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	for _, text := range []string{
+		`false | fencelock replace f`, `echo half | fencelock replace f`,
+		`fencelock replace f </dev/null`, `fencelock replace f <.`,
 	} {
-		t.Run(name, func(t *testing.T) {
-			d := newDesk(t)
-			cmd := d.sh(c.text, "FENCELOCK_TOKEN=1")
-			testlock.Eventually(t, func() bool { return cmd.err.String() != "" && len(d.glob("f.fence/1.*")) == 1 }, "it writes")
-			cmd.signal(syscall.SIGTERM)
-			code, _, stderr := cmd.wait()
-			require.Equal(t, 128+15, code, stderr)
-			require.Contains(t, stderr, c.last)
-			require.Equal(t, "old", d.read("f"))
-			require.Empty(t, d.glob("f.fence/*.*"))
-		})
+		require.Contains(t, d.must(exitUsage, text, "FENCELOCK_TOKEN=1"), "write the program after --")
+		require.Equal(t, "old", d.read("f"), text)
+		require.Equal(t, []string{"f"}, d.glob("*"), "the token is not admitted")
 	}
+	d.must(0, "fencelock replace f -- cat <<END\nnew\nEND", "FENCELOCK_TOKEN=1")
+	require.Equal(t, "new\n", d.read("f"))
 }
 
 func TestMistakesWithFilesTouchNothing(t *testing.T) {
@@ -159,7 +167,7 @@ func TestMistakesWithFilesTouchNothing(t *testing.T) {
 		require.Contains(t, d.must(exitUsage, "fencelock "+text), want)
 	}
 	require.Contains(t, d.must(exitFile, `fencelock admit --token 1 missing/f`), "missing/f")
-	require.Contains(t, d.must(exitFile, `ln -s f link; fencelock replace --token 1 link`), "symbolic link")
+	require.Contains(t, d.must(exitFile, `ln -s f link; fencelock replace --token 1 link <f`), "symbolic link")
 	require.Equal(t, []string{"f", "link"}, d.glob("*"))
 	require.Equal(t, "old", d.read("f"))
 }

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -45,6 +46,34 @@ func TestListShowsTheHeldLocksWithABeginning(t *testing.T) {
 	require.Positive(t, listed["for_ms"])
 	listed["for_ms"] = status["for_ms"]
 	require.Equal(t, status, listed)
+}
+
+func TestAScriptGetsEachNameBackFromJSON(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	names := func(lines string) (found []string) {
+		for line := range strings.Lines(lines) {
+			var object struct {
+				Name  string
+				Bytes []byte `json:"name_base64"`
+			}
+			require.NoError(t, json.Unmarshal([]byte(line), &object))
+			found = append(found, cmp.Or(string(object.Bytes), object.Name))
+		}
+		return found
+	}
+	held := []string{"a\xff", "a\xfe", "a\ufffd"}
+	for _, name := range held {
+		testlock.Acquire(t, p, name, fencelock.TTL(time.Hour))
+	}
+	_, stdout, _ := fence(t, p.env, "list", "--json", "--prefix", p.prefix).wait()
+	require.ElementsMatch(t, held, names(stdout))
+	require.Equal(t, 2, strings.Count(stdout, "name_base64"), "valid UTF-8 does not need it")
+
+	_, stdout, _ = fence(t, p.env, "status", "--json", "--prefix", p.prefix, "--name", "a\xfe").wait()
+	require.Equal(t, []string{"a\xfe"}, names(stdout))
+	_, _, events := fence(t, p.env, "run", "--json", "--quiet", "--prefix", p.prefix, "--name", "b\xff", "true").wait()
+	require.Equal(t, []string{"b\xff", "b\xff", "b\xff"}, names(events))
 }
 
 func TestListMarksWhatIsShortenedSharedOrUnknown(t *testing.T) {

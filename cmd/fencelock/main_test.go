@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/netfs"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
 	"github.com/fencelock/fencelock/redis"
@@ -41,7 +42,7 @@ func TestMain(m *testing.M) {
 		_ = os.Unsetenv("KUBERNETES_SERVICE_PORT")
 	}
 	if os.Getenv(nfsEnv) != "" {
-		networkFileSystem = func(string) (string, error) { return "NFS", nil }
+		netfs.Of = func(string) (string, error) { return "NFS", nil }
 	}
 	if os.Getenv(renewEnv) != "" {
 		renewOften()

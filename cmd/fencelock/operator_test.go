@@ -84,11 +84,11 @@ func TestNamesStayText(t *testing.T) {
 	const name = "a\x1b[2J\u009b\nheld      no"
 	testlock.Acquire(t, p, name)
 	for _, args := range [][]string{{"status"}, {"status", "--json"}, {"run", "--try"}, {"run", "--try", "--json"}} {
-		args = append(args, "--name", name)
+		args = append(args, "--prefix", p.prefix, "--name", name)
 		if args[0] == "run" {
 			args = append(args, "true")
 		}
-		_, stdout, stderr := p.fence(args...).wait()
+		_, stdout, stderr := fence(t, p.env, args...).wait()
 		require.NotRegexp(t, "\x1b|\u009b|\nheld +no", stdout+stderr, args)
 		require.Contains(t, stdout+stderr, "[2J", args)
 		if args[1] == "--json" {
@@ -135,7 +135,7 @@ func TestAMistakeFailsAtOnceAndSaysWhatToWrite(t *testing.T) {
 
 func TestANameMayLookLikeAnOption(t *testing.T) {
 	t.Parallel()
-	code, stdout, stderr := somewhere(t).fence("run", "--name=--try", "printenv", "FENCELOCK_NAME").wait()
+	code, stdout, stderr := somewhere(t).do("run --name=--try printenv FENCELOCK_NAME")
 	require.Zero(t, code, stderr)
 	require.Equal(t, "--try\n", stdout)
 }

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"strconv"
@@ -35,6 +36,16 @@ func oneLine(s string) string {
 		s = s[size:]
 	}
 	return line.String()
+}
+
+// nameFields returns the fields that identify a lock. A JSON string cannot hold invalid UTF-8, so
+// such a name also comes in base64.
+func nameFields(name string) fields {
+	f := fields{"name": name}
+	if !utf8.ValidString(name) {
+		f["name_base64"] = base64.StdEncoding.EncodeToString([]byte(name))
+	}
+	return f
 }
 
 // String returns the JSON object. Package json leaves DEL and the C1 controls as they are, but
