@@ -86,13 +86,19 @@ func withLockReportsLoss(t *tester) {
 			if cause := context.Cause(ctx); !errors.As(cause, &lost) || lost.Token != token || lost.Name != name {
 				t.Errorf("the cause of fn's context is %v, want a *LostError with the name %q and the token %d", cause, name, token)
 			}
-			return want
+			if want == nil {
+				return nil
+			}
+			return errors.Join(want, ctx.Err())
 		})
 		if !errors.Is(err, fencelock.ErrLost) {
 			t.Errorf("WithLock after a loss: %v, want ErrLost", err)
 		}
 		if want != nil && !errors.Is(err, want) {
 			t.Errorf("WithLock after a loss: %v, want the error of fn too", err)
+		}
+		if errors.Is(err, context.Canceled) {
+			t.Errorf("WithLock after a loss: %v; it matches context.Canceled, as after a shutdown", err)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func TestAPausedHolderStops(t *testing.T) {
 		})
 		require.ErrorIs(t, err, fencelock.ErrLost)
 		require.Equal(t, "new", r.text)
-		require.ErrorIs(t, err, context.Canceled)
+		require.NotErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, fencelock.ErrStale)
 	})
 }
