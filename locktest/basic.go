@@ -258,6 +258,8 @@ func invalidArgumentsAreNotSent(t *tester) {
 	invalid := map[string]arguments{
 		"an empty name":                    {"", fencelock.Passes(1)},
 		"a name of 8 KiB + 1":              {strings.Repeat("x", 8<<10+1), fencelock.Passes(1)},
+		"a name of 1 MiB":                  {strings.Repeat("x", 1<<20), fencelock.Passes(1)},
+		"a Prefix of 1 MiB":                {"x", fencelock.Prefix(strings.Repeat("x", 1<<20))},
 		"a TTL of 9 ms":                    {"x", fencelock.TTL(9 * time.Millisecond)},
 		"a negative TTL":                   {"x", fencelock.TTL(-time.Second)},
 		"a negative Wait":                  {"x", fencelock.Wait(-1)},
@@ -285,6 +287,8 @@ func invalidArgumentsAreNotSent(t *tester) {
 				t.Fatalf("%s was sent to the server, want an error before that: %v", what, err)
 			case errors.Is(err, fencelock.ErrHeld), errors.Is(err, fencelock.ErrLost), errors.Is(err, context.DeadlineExceeded):
 				t.Errorf("%s: %v, want an error that only says what is invalid", what, err)
+			case len(err.Error()) > 1000:
+				t.Errorf("%s: the error has %d bytes, want a short one", what, len(err.Error()))
 			}
 		}
 	}

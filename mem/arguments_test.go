@@ -27,6 +27,17 @@ func TestArgumentsOfTheFenceMayBeReused(t *testing.T) {
 	testargs.RunFence(t, testargs.Name(), NewFence().Admit)
 }
 
+func TestTheFenceRefusesTheNamesThatRealOnesRefuse(t *testing.T) {
+	ctx, fence := t.Context(), NewFence()
+	write := func() error {
+		t.Error("the write has run")
+		return nil
+	}
+	testargs.RequireValidName(t, func(name string) error { return fence.Admit(ctx, name, 1) })
+	testargs.RequireValidName(t, func(name string) error { return fence.Write(ctx, name, 1, write) })
+	testargs.RequireValidName(t, func(name string) error { return fence.WriteOnce(ctx, name, 1, write) })
+}
+
 func TestArgumentsOfTheTokenSourceMayBeReused(t *testing.T) {
 	testargs.RunTokens(t, NewTokens())
 }

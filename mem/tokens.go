@@ -1,11 +1,13 @@
 package mem
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // Tokens is a [fencelock.TokenSource] in memory. It counts from 1 for each name.
@@ -20,9 +22,9 @@ var _ fencelock.TokenSource = (*Tokens)(nil)
 // NewTokens returns a source that has not issued any tokens.
 func NewTokens() *Tokens { return &Tokens{last: make(map[string]fencelock.Token)} }
 
-// Next returns the next token for name. It fails only if ctx has ended.
+// Next returns the next token for name. It fails only if name is invalid or ctx has ended.
 func (tokens *Tokens) Next(ctx context.Context, name string) (fencelock.Token, error) {
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(option.CheckName(name), ctx.Err()); err != nil {
 		return 0, err
 	}
 	tokens.mu.Lock()

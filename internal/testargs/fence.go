@@ -2,11 +2,13 @@ package testargs
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/testlock"
 )
 
@@ -29,6 +31,16 @@ func RunFence(t *testing.T, name string, admit Admit) {
 	RequireStale(t, err, name)
 	require.NoError(t, admit(testlock.Long(t), Overwritten(name), 1),
 		"a request has claimed the next content of the buffer")
+}
+
+// RequireValidName requires that call refuses an empty and a huge name, and does not repeat the latter.
+func RequireValidName(t *testing.T, call func(name string) error) {
+	t.Helper()
+	for _, size := range []int{0, option.MaxName + 1, 1 << 20} {
+		err := call(strings.Repeat("x", size))
+		require.Error(t, err, "a name of %d bytes", size)
+		require.Less(t, len(err.Error()), 1000, "the error for a name of %d bytes", size)
+	}
 }
 
 // RequireStale requires that err is a *fencelock.StaleError for name.
@@ -81,4 +93,8 @@ func RunTokens(t *testing.T, source fencelock.TokenSource) {
 	token, err := source.Next(testlock.Long(t), name)
 	require.NoError(t, err)
 	require.Greater(t, token, last)
+	RequireValidName(t, func(name string) error {
+		_, err := source.Next(testlock.Long(t), name)
+		return err
+	})
 }
