@@ -91,7 +91,11 @@ func (l *Locker) List(context.Context, string) iter.Seq2[fencelock.Entry, error]
 		"or use the store's own tools, such as kubectl get leases or aws s3 ls")
 }
 
-// Close releases all locks and undoes pending attempts. Holders are notified that they have lost
-// their locks, and waiting calls return [fencelock.ErrClosed]. Close returns when everything is
-// done or ctx ends, and may be called again. It does not close the Store.
+// Close ends the calls that are waiting, notifies the holders that their locks are lost, and
+// releases the locks. A running function of [fencelock.WithLock] is cancelled, and keeps its lock
+// until it has returned. Close returns when all that is done, or when ctx ends; then the rest is
+// done in the background. If ctx has no deadline, Close waits for running functions for at most 30
+// seconds. It may be called again.
+//
+// Close does not close the Store.
 func (l *Locker) Close(ctx context.Context) error { return l.engine.Close(ctx) }

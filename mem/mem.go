@@ -74,11 +74,13 @@ func (l *Locker) Break(ctx context.Context, name string, t fencelock.Token) erro
 	return l.engine.Break(ctx, name, t)
 }
 
-// Close releases all locks and undoes pending attempts. Holders are notified that
-// they have lost their locks, and waiting calls return [fencelock.ErrClosed].
+// Close ends the calls that are waiting, notifies the holders that their locks are lost, and
+// releases the locks. A running function of [fencelock.WithLock] is cancelled, and keeps its lock
+// until it has returned. Close returns when all that is done, or when ctx ends; then the rest is
+// done in the background. If ctx has no deadline, Close waits for running functions for at most 30
+// seconds. It may be called again.
 //
-// Close returns when everything is done or ctx ends. You may call it again to wait
-// for the rest. The Server and its other Lockers go on working.
+// The Server and its other Lockers go on working.
 func (l *Locker) Close(ctx context.Context) error { return l.engine.Close(ctx) }
 
 // Link returns the simulated network between the Locker and its Server.
