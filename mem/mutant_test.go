@@ -159,6 +159,9 @@ var plainMutants = []mutant{
 			return d.Release(ctx, r, g)
 		}
 	}},
+	{"Release does nothing", "CloseWaitsForRunningFunction CloseInsideFunctionKeepsLock", func(m *mutantDriver, _ *driver) {
+		m.release = func(context.Context, lease.Request, lease.Grant) error { return nil }
+	}},
 	{"Release does not compare the owner", "FormerHolderCannotDisturbNextHolder", func(m *mutantDriver, d *driver) {
 		m.release = func(ctx context.Context, r lease.Request, g lease.Grant) error {
 			d.server.Expire(r.Key)
@@ -241,7 +244,7 @@ var plainMutants = []mutant{
 			}
 		}
 	}},
-	{"Renew does nothing", "LockOutlivesAcquireContext LosingOneLockKeepsOthers", func(m *mutantDriver, _ *driver) {
+	{"Renew does nothing", "LockOutlivesAcquireContext LosingOneLockKeepsOthers LockOfRunningFunctionOutlastsClose", func(m *mutantDriver, _ *driver) {
 		m.renew = func(_ context.Context, _ []lease.Request, _ []lease.Grant, errs []error) {
 			for i := range errs {
 				errs[i] = errors.New("not sent")
