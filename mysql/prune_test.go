@@ -1,0 +1,65 @@
+package mysql_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	driver "github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/mysql"
+)
+
+// asPruner logs in as a new user that has only the grants which Prune asks for.
+func asPruner(t *testing.T, s *testserver.MySQL) func(*driver.Config) {
+	user := s.Strings("SELECT DATABASE()")[0] // unique on the shared server
+	s.Exec("CREATE USER " + user + " IDENTIFIED BY 'secret'")
+	t.Cleanup(func() { s.Exec("DROP USER " + user) })
+	s.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON fencelock_locks TO " + user)
+	s.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON fencelock_rows TO " + user)
+	return func(c *driver.Config) { c.User, c.Passwd = user, "secret" }
+}
+
+// If most rows are old, the server prefers a scan, which locks every row on its way. Behind the row
+// of an open transaction, that would stop the renewals of unrelated leases.
+func TestPruneDoesNotWaitForAnOpenTransaction(t *testing.T) {
+	t.Parallel()
+	for what, set := range map[string]func(*driver.Config){
+		"default":          params(""),
+		"safe updates":     params("sql_safe_updates=1"),
+		"without database": func(c *driver.Config) { c.DBName = "" },
+	} {
+		t.Run(what, func(t *testing.T) {
+			s := database(t)
+			db := dial(t, s.DSN())
+			const old = 60
+			for _, table := range []string{"fencelock_locks", "fencelock_rows"} {
+				for i := range old {
+					s.Exec(fmt.Sprintf("INSERT INTO %s (lock_key, name) VALUES (%s, 'old')", table, keyOf(fmt.Sprint("old", i))))
+				}
+				s.Exec("ANALYZE TABLE " + table)
+			}
+			l := open(t, mysql.NewLease, db, fencelock.TTL(time.Hour))
+			for i := range 5 {
+				acquire(t, l, fmt.Sprint("lease", i))
+			}
+			require.NoError(t, mysql.WithTxLock(long(t), db, "busy", nothing))
+			holder := begin(t, db)
+			txLock(t, holder, "busy")
+
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			defer cancel()
+			prefix := mysql.TablePrefix(s.Strings("SELECT DATABASE()")[0] + ".fencelock_")
+			n, err := mysql.Prune(ctx, dial(t, s.DSN(), asPruner(t, s), set), prefix)
+			require.NoError(t, err)
+			require.EqualValues(t, old, n)
+			require.Equal(t, []string{"6"}, s.Strings("SELECT COUNT(*) FROM fencelock_locks"))
+			require.Equal(t, []string{"1"}, s.Strings("SELECT COUNT(*) FROM fencelock_rows"))
+			require.NoError(t, holder.Commit())
+		})
+	}
+}
