@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -161,7 +160,8 @@ func (rowMethod) free(ctx context.Context, d *sessions, names []string) (int, er
 	if err != nil {
 		return -1, err
 	}
-	return d.firstFreeLock(ctx, names, func(i int) bool { return !slices.Contains(held, keys[i]) })
+	isHeld := among(held)
+	return d.firstFreeLock(ctx, names, func(i int) bool { return !isHeld(keys[i]) })
 }
 
 // heldRows returns those of the keys whose rows NewRow or TxLock has locked. It asks which rows exist,

@@ -106,12 +106,22 @@ func keysOf(names []string) []sqlkit.Key {
 
 // firstWithout returns the index of the first key that is not in taken, or -1.
 func firstWithout(keys, taken []sqlkit.Key) int {
-	return slices.IndexFunc(keys, func(k sqlkit.Key) bool { return !slices.Contains(taken, k) })
+	isTaken := among(taken)
+	return slices.IndexFunc(keys, func(k sqlkit.Key) bool { return !isTaken(k) })
 }
 
 // without returns the elements of all that are not in some.
 func without(all, some []sqlkit.Key) []sqlkit.Key {
-	return slices.DeleteFunc(slices.Clone(all), func(k sqlkit.Key) bool { return slices.Contains(some, k) })
+	return slices.DeleteFunc(slices.Clone(all), among(some))
+}
+
+// among returns a function that reports in constant time whether a key is one of keys.
+func among(keys []sqlkit.Key) func(sqlkit.Key) bool {
+	set := make(map[sqlkit.Key]bool, len(keys))
+	for _, k := range keys {
+		set[k] = true
+	}
+	return func(k sqlkit.Key) bool { return set[k] }
 }
 
 // failure returns the error for the caller, which is that of ctx if ctx has ended. A dialer with the deadline of ctx may
