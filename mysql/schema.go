@@ -48,10 +48,10 @@ func tablesOf(set option.Set) (tables, error) {
 	p, _ := set.Own(prefixKey).(string)
 	database, prefix := splitTablePrefix(set)
 	if database == "" && strings.Contains(p, ".") {
-		return tables{}, fmt.Errorf("option TablePrefix(%q): the name of the database before the dot is empty", p)
+		return tables{}, fmt.Errorf("option TablePrefix(%.130q): the name of the database before the dot is empty", p)
 	}
 	if len(prefix) > maxTable || len(database) > 64 || strings.ContainsRune(p, 0) {
-		return tables{}, fmt.Errorf("option TablePrefix(%q): the prefix can have at most %d characters, the name of the database at most 64, and none can be NUL", p, maxTable)
+		return tables{}, fmt.Errorf("option TablePrefix(%.130q): the prefix can have at most %d characters, the name of the database at most 64, and none can be NUL", p, maxTable)
 	}
 	name := func(table string) string {
 		q := quoteName(prefix + table)
