@@ -5,21 +5,24 @@ import (
 	"database/sql"
 	"errors"
 
+	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 	"github.com/fencelock/fencelock/internal/sqllease"
 )
 
-// nameLock sends the statements of a lockStep for one of its names.
+// nameLock sends the statements of TxLock, or of a lockStep for one of its names.
 type nameLock struct {
 	tx     inTx
 	tables tables
 	name   string // without the prefix
 	values values
+	unread bool // see Fence
 }
 
 func newNameLock(tx inTx, t tables, prefix, name string) nameLock {
 	key := prefix + name
-	return nameLock{tx, t, name, values{key: sqlkit.KeyOf(key), name: key, queueID: sqllease.TxQueueID, n: 1}}
+	v := values{key: sqlkit.KeyOf(key), name: key, queueID: sqllease.TxQueueID, n: 1}
+	return nameLock{tx: tx, tables: t, name: name, values: v}
 }
 
 // lockRow waits for the row that TxLock locks, or creates it.
@@ -53,31 +56,44 @@ func (l nameLock) tryOrCreateRow(ctx context.Context) (created bool, err error) 
 	return err == nil, err
 }
 
-func (l nameLock) lockCounter(ctx context.Context) error {
-	res, err := l.exec(ctx, lockCounterSQL)
-	if err != nil || res.value != 0 {
-		return err
+// lockCounter keeps leases from beginning, and issues the token of the transaction.
+func (l nameLock) lockCounter(ctx context.Context) (fencelock.Token, error) {
+	token, err := l.issue(ctx, lockCounterSQL)
+	if err != nil || token != 0 {
+		return token, err
 	}
 	return l.shutOutLockers(ctx)
 }
 
+// issue returns the token that a statement has issued, or 0.
+func (l nameLock) issue(ctx context.Context, text statement) (fencelock.Token, error) {
+	res, err := l.exec(ctx, text)
+	if err != nil || res.value == 0 {
+		return 0, err
+	}
+	_, last, err := blockOf(res.value)
+	return last, err
+}
+
 // shutOutLockers refuses a live lease. A lock that has ended may still have a holder who does not
 // know it, so we admit a token that is above that holder's whole block.
-func (l nameLock) shutOutLockers(ctx context.Context) error {
+func (l nameLock) shutOutLockers(ctx context.Context) (fencelock.Token, error) {
 	var leased bool
 	if err := l.tx.row(ctx, l.tables.text(isLeasedSQL, l.values), &leased); err != nil {
-		return err
+		return 0, err
 	}
 	if leased {
-		return &sqlkit.Refusal{Obstacle: sqlkit.Leased, Held: l.name}
+		return 0, &sqlkit.Refusal{Obstacle: sqlkit.Leased, Held: l.name}
 	}
 	grant, err := l.tables.issueTokens(ctx, l.tx, l.values)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	l.values.token = grant.Last
-	fence := Fence{tx: l.tx, tables: l.tables, unread: true}
-	return fence.admit(ctx, l.name, l.values)
+	// Once we have written the fence's row, a later Admit cannot notice an old snapshot. So this
+	// admission has to, unless the transaction has read nothing.
+	fence := Fence{tx: l.tx, tables: l.tables, unread: l.unread}
+	return grant.Last, fence.admit(ctx, l.name, l.values)
 }
 
 func (l nameLock) exec(ctx context.Context, text statement) (result, error) {

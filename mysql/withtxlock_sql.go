@@ -16,12 +16,17 @@ const (
 
 	// lockCounterSQL locks the counter, and leaves the queue of the leases. It issues a token only
 	// if no Locker has ever had the name.
-	lockCounterSQL statement = `INSERT INTO $locks (lock_key, name, expires_at, token)
-VALUES ($key, $name, ` + clock + `, ` + startCounter + `)
-ON DUPLICATE KEY UPDATE
+	lockCounterSQL statement = upsertCounter + `
  queue = ` + withoutQueueID + `,
- token = IF(lease_token = 0 AND owner IS NULL AND locker IS NULL AND $mayissue,
+ token = IF(` + neverHadLocker + ` AND $mayissue,
   ` + advanceCounter + `, ` + keepCounter + `)`
+
+	// upsertCounter begins a statement that issues a token if the name has no counter.
+	upsertCounter = `INSERT INTO $locks (lock_key, name, expires_at, token)
+VALUES ($key, $name, ` + clock + `, ` + startCounter + `)
+ON DUPLICATE KEY UPDATE`
+
+	neverHadLocker = `lease_token = 0 AND owner IS NULL AND locker IS NULL`
 
 	isLeasedSQL statement = `SELECT owner IS NOT NULL AND expires_at > ` + clock + `
 FROM $locks WHERE lock_key = $key LIMIT 1 FOR UPDATE`

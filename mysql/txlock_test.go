@@ -1,0 +1,232 @@
+package mysql_test
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	driver "github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/sqlkit"
+	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/mysql"
+)
+
+// onEachKindOfCheck runs test on the server as it is. On MariaDB, it also does so with
+// innodb_snapshot_isolation on, and as if the server did not know that setting.
+func onEachKindOfCheck(t *testing.T, test func(t *testing.T, s *testserver.MySQL, db *sql.DB)) {
+	t.Parallel()
+	s, _ := notes(t)
+	t.Run("default", func(t *testing.T) { test(t, s, dial(t, s.DSN())) })
+	if !hasSnapshotIsolation(s) {
+		return
+	}
+	t.Run("setting on", func(t *testing.T) { test(t, s, dial(t, s.DSN(), params("innodb_snapshot_isolation=ON"))) })
+	t.Run("setting unknown", func(t *testing.T) {
+		db, sp := spyOn(t, s.DSN(), params("innodb_snapshot_isolation=OFF"))
+		sp.set(func(_ *spyConn, text string, send func() error) error {
+			if strings.Contains(text, "innodb_snapshot_isolation") {
+				return &driver.MySQLError{Number: 1193, Message: "Unknown system variable"}
+			}
+			return send()
+		})
+		test(t, s, db)
+	})
+}
+
+func hasSnapshotIsolation(s *testserver.MySQL) bool {
+	return len(s.Strings("SHOW VARIABLES LIKE 'innodb_snapshot_isolation'")) > 0
+}
+
+// beginAndRead returns a transaction that has read at the given level.
+func beginAndRead(t *testing.T, db *sql.DB, level sql.IsolationLevel) *sql.Tx {
+	t.Helper()
+	tx, err := db.BeginTx(long(t), &sql.TxOptions{Isolation: level})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = tx.Rollback() })
+	countNotes(t, tx)
+	return tx
+}
+
+func countNotes(t *testing.T, tx *sql.Tx) (n int) {
+	t.Helper()
+	require.NoError(t, tx.QueryRow("SELECT COUNT(*) FROM notes").Scan(&n))
+	return n
+}
+
+func TestTxLockRefusesALiveLease(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, _ *testserver.MySQL, db *sql.DB) {
+		lock := acquire(t, open(t, mysql.NewLease, db, fencelock.TTL(time.Hour)), t.Name())
+		err := guardByTxLock(long(t), db, t.Name(), 0, nothing)
+		require.ErrorIs(t, err, sqlkit.ErrLeased)
+		require.NotErrorIs(t, err, fencelock.ErrHeld)
+		require.NoError(t, mysql.WithFence(long(t), db, t.Name(), lock.Token(), nothing))
+		release(t, lock)
+	})
+}
+
+func TestTxLockFencesAFormerHolderOut(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, s *testserver.MySQL, db *sql.DB) {
+		for style, create := range styles {
+			name := t.Name() + style
+			l := open(t, create, db, fencelock.TTL(time.Hour))
+			cycle(t, l, name)
+			s.Exec("UPDATE fencelock_locks SET token = token + 1e9 WHERE lock_key = " + keyOf(name))
+			former := cycle(t, l, name)
+
+			tx := begin(t, db)
+			token := fencelock.Token(txLock(t, tx, name))
+			require.Greater(t, token, former)
+			fence, err := mysql.NewFence(tx)
+			require.NoError(t, err)
+			require.NoError(t, fence.Strict().Admit(long(t), name, token), "its token may still write")
+			require.NoError(t, tx.Rollback())
+
+			require.NoError(t, guardByTxLock(long(t), db, name, 0, nothing))
+			require.ErrorIs(t, mysql.WithFence(long(t), db, name, former, nothing), fencelock.ErrStale, style)
+			require.NoError(t, mysql.WithFence(long(t), db, name, cycle(t, l, name), nothing), style)
+		}
+	})
+}
+
+// A transaction sees its own writes. So once TxLock has written the fence's row, Admit can no longer
+// notice that the snapshot lacks the last admission.
+func TestTxLockDoesNotHideAnOldSnapshotFromAdmit(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, _ *testserver.MySQL, db *sql.DB) {
+		former := cycle(t, open(t, mysql.NewLease, db), t.Name())
+		for range 2 { // the first write creates the fence's row
+			tx := beginAndRead(t, db, sql.LevelDefault)
+			require.NoError(t, mysql.WithFence(long(t), db, t.Name(), former, note("late")))
+			token, err := mysql.TxLock(long(t), tx, t.Name())
+			if err == nil {
+				err = admitIn(long(t), tx, t.Name(), fencelock.Token(token))
+			}
+			require.ErrorIs(t, err, mysql.ErrReadBefore)
+			require.NoError(t, tx.Rollback())
+		}
+	})
+}
+
+func TestTxLockRefusesASnapshotFromBeforeTheLastHolder(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, _ *testserver.MySQL, db *sql.DB) {
+		for holder, run := range map[string]groupGuard{"TxLock": guardByTxLock, "WithTxLock": guardByTxLocks(nil)} {
+			name := t.Name() + holder
+			for _, history := range []string{"new", "known", "leased since", "leased before"} {
+				tx := beginAndRead(t, db, sql.LevelDefault)
+				require.NoError(t, run(long(t), db, name, 0, note("missed")))
+				if history == "leased since" {
+					cycle(t, open(t, mysql.NewLease, db), name)
+				}
+				_, err := mysql.TxLock(long(t), tx, name)
+				require.ErrorIs(t, err, mysql.ErrReadBefore, "%s, %s", holder, history)
+				require.ErrorContains(t, err, "READ COMMITTED")
+				require.ErrorContains(t, err, "WithTxLocks")
+				require.NoError(t, tx.Rollback())
+			}
+		}
+	})
+}
+
+func TestTxLockAllowsAnEarlyReadThatHidesNoHolder(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, _ *testserver.MySQL, db *sql.DB) {
+		for range 2 {
+			tx := beginAndRead(t, db, sql.LevelDefault)
+			require.NoError(t, guardByTxLock(long(t), db, "another name", 0, nothing))
+			first := txLock(t, tx, t.Name())
+			require.Greater(t, txLock(t, tx, t.Name()), first)
+			require.NoError(t, tx.Commit())
+		}
+		tx := beginAndRead(t, db, sql.LevelReadCommitted)
+		before := countNotes(t, tx)
+		require.NoError(t, guardByTxLock(long(t), db, t.Name(), 0, note("seen")))
+		txLock(t, tx, t.Name())
+		require.Equal(t, before+1, countNotes(t, tx))
+	})
+}
+
+// Where the first TxLock takes the snapshot, the second one must notice that.
+func TestASecondTxLockSeesItsLastHolderOrFails(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, s *testserver.MySQL, db *sql.DB) {
+		a, b := t.Name()+"a", t.Name()+"b"
+		require.NoError(t, mysql.WithTxLocks(long(t), db, []string{a, b}, nothing))
+		s.Exec("DELETE FROM notes")
+		tx := begin(t, db)
+		txLock(t, tx, a)
+		require.NoError(t, guardByTxLock(long(t), db, b, 0, note("seen")))
+		_, err := mysql.TxLock(long(t), tx, b)
+		if hasSnapshotIsolation(s) && !strings.HasSuffix(t.Name(), "unknown") {
+			require.NoError(t, err)
+			require.Equal(t, 1, countNotes(t, tx))
+		} else {
+			require.ErrorIs(t, err, mysql.ErrReadBefore)
+		}
+	})
+}
+
+func TestContendedTxLocksLoseNoUpdate(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, s *testserver.MySQL, db *sql.DB) {
+		s.Exec("CREATE TABLE IF NOT EXISTS totals (id VARCHAR(20) PRIMARY KEY, n INT NOT NULL)")
+		s.Exec("REPLACE totals VALUES ('x', 0)")
+		require.NoError(t, guardByTxLock(long(t), db, "x", 0, nothing))
+		var confirmed atomic.Int32
+		add := func(level sql.IsolationLevel, readsEarly bool) error {
+			tx, err := db.BeginTx(long(t), &sql.TxOptions{Isolation: level})
+			if err != nil {
+				return err
+			}
+			defer func() { _ = tx.Rollback() }()
+			if readsEarly {
+				_, err = tx.Exec("SELECT COUNT(*) FROM notes")
+			}
+			if err == nil {
+				_, err = mysql.TxLock(long(t), tx, "x")
+			}
+			if err != nil {
+				return err
+			}
+			var n int
+			if err = tx.QueryRow("SELECT n FROM totals").Scan(&n); err != nil {
+				return err
+			}
+			return errors.Join(errorOf(tx.Exec("UPDATE totals SET n = ?", n+1)), tx.Commit())
+		}
+		var workers sync.WaitGroup
+		for i := range 12 {
+			level, readsEarly := []sql.IsolationLevel{sql.LevelRepeatableRead, sql.LevelReadCommitted}[i%2], i%4 < 2
+			workers.Go(func() {
+				for range 10 {
+					switch err := add(level, readsEarly); {
+					case err == nil:
+						confirmed.Add(1)
+					case readsEarly && level == sql.LevelRepeatableRead:
+						assert.ErrorIs(t, err, mysql.ErrReadBefore)
+					default:
+						assert.NoError(t, err, "%v, early read: %v", level, readsEarly)
+					}
+				}
+			})
+		}
+		workers.Wait()
+		require.Equal(t, []string{fmt.Sprint(confirmed.Load())}, s.Strings("SELECT n FROM totals"))
+	})
+}
+
+func TestRoundTripsOfTxLock(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	p := recordOn(t, s.DSN(), "DEFAULT")
+	known := 6
+	if hasSnapshotIsolation(s) {
+		known = 4
+	}
+	require.Len(t, strings.Fields(p.words(guardByTxLock)), 4, "a new name, with BEGIN and COMMIT")
+	require.Len(t, strings.Fields(p.words(guardByTxLock)), known)
+}
