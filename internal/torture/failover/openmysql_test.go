@@ -21,10 +21,6 @@ func openMySQL(config *sqldriver.Config) (*mysql.Locker, *sql.DB, error) {
 	config.DialFunc = sqldial.Dialer{}.DialContext // gives up on a vanished host
 	config.Timeout = 5 * time.Second               // for a dial; below a quarter of the TTL
 	config.RejectReadOnly = true                   // closes connections to a former primary
-	if config.Params == nil {
-		config.Params = map[string]string{}
-	}
-	config.Params["autocommit"] = "1" // a new server default could give two holders
 	connector, err := sqldriver.NewConnector(config)
 	if err != nil {
 		return nil, nil, err
