@@ -2,11 +2,23 @@ package file_test
 
 import (
 	"context"
+	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testargs"
 )
+
+func TestTheErrorDoesNotRepeatAHugePath(t *testing.T) {
+	t.Parallel()
+	path := newPath(t) + strings.Repeat("x", 1<<20)
+	for _, err := range []error{files.Admit(t.Context(), path, 1), files.Replace(t.Context(), path, 1, text("new"))} {
+		require.Error(t, err)
+		require.Less(t, len(err.Error()), 200)
+	}
+}
 
 func TestArgumentsOfTheFenceMayBeReused(t *testing.T) {
 	t.Parallel()
