@@ -98,28 +98,19 @@ func TestTheLockIsHeldUntilEverythingHasEndedAfterASignal(t *testing.T) {
 
 func TestNothingOutlivesAProgramThatASignalHasEnded(t *testing.T) {
 	t.Parallel()
-	for s, want := range map[syscall.Signal]int{syscall.SIGUSR1: 128 + 10, syscall.SIGTERM: 7} {
+	for _, s := range []syscall.Signal{syscall.SIGUSR1, syscall.SIGTERM} {
 		t.Run(s.String(), func(t *testing.T) {
 			t.Parallel()
-			c := somewhere(t).fence(append([]string{"run", "--grace", "200ms"},
-				script(`trap 'exit 7' TERM; (trap '' TERM USR1; sh -c 'echo $PPID'; exec sleep 60 >/dev/null 2>&1) & wait`)...)...)
+			c := somewhere(t).job(`trap 'exit 7' TERM
+				(trap '' TERM USR1 HUP; sh -c 'echo $PPID'; exec sleep 60 >/dev/null 2>&1) & wait`,
+				"--linger", "1s", "--grace", "200ms")
 			pid := number(t, c.line())
 			c.signal(s)
 			code, _, _ := c.wait()
-			require.Equal(t, want, code)
+			require.Equal(t, exitMaxHold, code)
 			require.False(t, running(pid))
 		})
 	}
-}
-
-func TestAProgramThatEndsByItselfCanLeaveADaemon(t *testing.T) {
-	t.Parallel()
-	c := somewhere(t).fence(append([]string{"run"}, script(`sleep 60 >/dev/null 2>&1 & echo $!`)...)...)
-	pid := number(t, c.line())
-	defer syscall.Kill(pid, syscall.SIGKILL)
-	code, _, _ := c.wait()
-	require.Zero(t, code)
-	require.True(t, running(pid))
 }
 
 // If somebody kills fencelock, nothing must go on without the lock.
@@ -218,6 +209,18 @@ func TestProcess1(t *testing.T) {
 
 			code, _, _ = start(`kill -INT $$`).wait()
 			require.Equal(t, 128+2, code)
+
+			// When process 1 exits, the kernel kills all others. So it must wait for the clean-up.
+			code, stdout, stderr = start(`sh -c 'trap "sleep 0.3; echo cleaned up; exit" TERM; kill -TERM 1
+				` + idle + `'; echo next`).wait()
+			require.Equal(t, 128+15, code, stderr)
+			require.Equal(t, "cleaned up\n", stdout)
+
+			if name == "container" {
+				code, stdout, stderr = start(`(sleep 0.3; echo stored) &`).wait()
+				require.Zero(t, code, stderr)
+				require.Equal(t, "stored\n", stdout)
+			}
 		})
 	}
 }

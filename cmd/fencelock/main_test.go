@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(renewEnv) != "" {
 		renewOften()
 	}
-	if os.Getenv(mainEnv) != "" || os.Args[0] == guardName {
+	if os.Getenv(mainEnv) != "" || os.Args[0] == guardName || os.Args[0] == witnessName {
 		_ = os.Unsetenv(mainEnv)
 		main()
 	}

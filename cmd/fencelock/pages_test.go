@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -57,16 +56,6 @@ func shown(t *testing.T) (commands []string) {
 	}
 	require.Greater(t, len(commands), 6)
 	return commands
-}
-
-func TestAReloadKillsTheProgramsChildrenAsThePageSays(t *testing.T) {
-	t.Parallel()
-	c := somewhere(t).fence(append([]string{"run"}, script(`trap : HUP; sh -c 'echo ready; exec sleep 60'; echo $?`)...)...)
-	require.Equal(t, "ready", c.line())
-	c.signal(syscall.SIGHUP)
-	require.Equal(t, "129", c.line())
-	code, _, stderr := c.wait()
-	require.Zero(t, code, stderr)
 }
 
 // scriptOfThePage returns the block of docs/command.md that begins with these words.

@@ -1,14 +1,16 @@
 package main
 
 import (
-	"bytes"
-	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // executable returns a path to the file that this process runs, even if somebody has replaced it in
@@ -31,50 +33,56 @@ func adoptOrphans() {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
 }
 
-// hideFromKillall gives the guard a name that "killall -9 fencelock" and "pkill -9 fencelock" do not
-// match. If they killed it together with fencelock, what the program has started would go on.
-func hideFromKillall() { _ = os.WriteFile("/proc/self/comm", []byte("lock-guard"), 0) }
+// setProcessName sets the name that ps shows, and that killall and pkill match.
+func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
-// descendants returns the running processes below this one, except those given. It reports whether
-// /proc shows them: it may be missing, or belong to another PID namespace.
-func descendants(except ...int) (pids []int, known bool) {
+// processesBelow returns the processes below this one, each after its parent. It leaves out those
+// given, and their descendants. It reports whether /proc shows them: it may be missing, or belong
+// to another PID namespace.
+func processesBelow(except ...int) (found []process, known bool) {
 	self := os.Getpid()
 	if link, err := os.Readlink("/proc/self"); err != nil || link != strconv.Itoa(self) {
 		return nil, false
 	}
-	type process struct {
-		pid   int
-		state rune
-	}
+	ownSession, _ := unix.Getsid(0)
+	underNohup := signal.Ignored(unix.SIGHUP) // then all inherit that, and it marks no daemon
 	children := map[int][]process{}
 	files, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil { // it has ended
-			continue
-		}
-		var p process
-		var parent int
-		// The format is "PID (NAME) STATE PARENT ...", and the name may contain spaces and parentheses.
-		name, rest := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
-		if _, err := fmt.Sscan(string(text[:name]), &p.pid); err != nil {
-			continue
-		}
-		if _, err := fmt.Sscanf(string(text[rest+1:]), " %c %d", &p.state, &parent); err != nil {
-			continue
-		}
-		children[parent] = append(children[parent], p)
-	}
-	for parents := []int{self}; len(parents) > 0; parents = parents[1:] {
-		for _, p := range children[parents[0]] {
-			if slices.Contains(except, p.pid) {
-				continue
-			}
-			parents = append(parents, p.pid)
-			if p.state != 'Z' {
-				pids = append(pids, p.pid)
-			}
+		text, _ := os.ReadFile(file)
+		if q, session, ok := parseStat(string(text)); ok && !slices.Contains(except, q.pid) {
+			q.detached = session != ownSession || q.ignores.has(unix.SIGHUP) && !underNohup
+			children[q.parent] = append(children[q.parent], q)
 		}
 	}
-	return pids, true
+	found = children[self]
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].pid]...)
+	}
+	return found, true
+}
+
+// parseStat reads "PID (NAME) STATE PARENT ...", where the name may contain spaces and parentheses.
+// The text is empty if the process has just ended.
+func parseStat(text string) (_ process, session int, ok bool) {
+	// These are the numbers of the fields in proc_pid_stat(5).
+	const state, parent, group, sid, sigignore, sigcatch = 3, 4, 5, 6, 33, 34
+	pid, rest, _ := strings.Cut(text, " (")
+	end := strings.LastIndexByte(rest, ')')
+	if end < 0 {
+		return process{}, 0, false
+	}
+	fields := append([]string{pid, rest[:end]}, strings.Fields(rest[end+1:])...)
+	if len(fields) < sigcatch {
+		return process{}, 0, false
+	}
+	number := func(field int) int {
+		n, _ := strconv.Atoi(fields[field-1])
+		return n
+	}
+	return process{
+		pid: number(1), name: rest[:end], parent: number(parent), group: number(group),
+		ignores: signalSet(number(sigignore)), handles: signalSet(number(sigcatch)),
+		zombie: fields[state-1] == "Z",
+	}, number(sid), true
 }

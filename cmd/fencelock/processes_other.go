@@ -15,6 +15,6 @@ func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
 func adoptOrphans() {}
 
-func hideFromKillall() {}
+func setProcessName(string) {}
 
-func descendants(...int) (pids []int, known bool) { return nil, false }
+func processesBelow(...int) (found []process, known bool) { return nil, false }

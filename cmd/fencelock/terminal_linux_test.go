@@ -12,6 +12,7 @@ import (
 	"unsafe"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
@@ -153,8 +154,7 @@ func TestCtrlCReachesTheProgramOnce(t *testing.T) {
 	c.see("ready")
 	c.press(ctrlC)
 	c.see("interrupted")
-	pids, _ := descendants()
-	for _, pid := range pids {
+	for _, pid := range descendants() {
 		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 		if strings.TrimSpace(string(name)) == "fencelock" {
 			require.NoError(t, syscall.Kill(pid, syscall.SIGTERM)) // arrives after the first signal
@@ -163,14 +163,93 @@ func TestCtrlCReachesTheProgramOnce(t *testing.T) {
 	c.see("1 times")
 }
 
-func TestNothingOutlivesAProgramThatCatchesCtrlC(t *testing.T) {
+// A TERM after the first Ctrl-C could be a second signal for what is still cleaning up.
+func TestOnlyASecondCtrlCEndsALeftoverThatHandlesTERM(t *testing.T) {
 	t.Parallel()
-	c := somewhere(t).console("-c", `$RUN --grace 100ms -- sh -c 'trap "exit 3" INT
-		(trap "" TERM INT; sh -c "echo pid \$PPID"; exec sleep 60) & wait'; echo "code $?"`)
-	pid := c.number("pid ")
+	p := somewhere(t)
+	c := p.console("-c", `$RUN -- sh -c 'trap "exit 3" INT
+		sh -c "echo plain \$\$; exec sleep 60" &
+		(trap exit TERM; sh -c "echo pid \$PPID"; `+idle+`) & wait'; echo "code $?"`)
+	plain, pid := c.number("plain "), c.number("pid ")
+	c.press(ctrlC)
+	c.see(fmt.Sprintf("sh[%d]", pid))
+	require.False(t, running(plain))
+	require.True(t, running(pid))
+	require.True(t, p.status().Held)
 	c.press(ctrlC)
 	c.see("code 3")
 	require.False(t, running(pid))
+}
+
+func TestASignalOnATerminalReachesTheProgramOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		launcher string
+		send     func(c *console, fencelock int) error
+	}{
+		"INT to fencelock": {`exec sh -c "$PLANNER"`, func(_ *console, pid int) error {
+			return unix.Kill(pid, unix.SIGINT)
+		}},
+		"HUP to its group": {`exec sh -c "$PLANNER"`, func(_ *console, pid int) error {
+			return unix.Kill(-pid, unix.SIGHUP)
+		}},
+		"Ctrl-C behind a script":  {`sh -c "$PLANNER"; echo next`, pressCtrlC},
+		"Ctrl-C in another group": {`exec perl -e 'setpgrp; exec @ARGV' sh -c "$PLANNER"`, pressCtrlC},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if strings.Contains(c.launcher, "perl") {
+				testserver.Binary(t, "install perl", "perl")
+			}
+			p, goOn := somewhere(t).withPlanner()
+			p.env = append(p.env, "HELPER=env --ignore-signal=HUP")
+			console := p.console("-c", `echo "fencelock $$"; exec $RUN -- sh -c "$0"`, c.launcher)
+			pid := console.number("fencelock ")
+			console.see("ready")
+			require.NoError(t, c.send(console, pid))
+			console.see("told")
+			require.NoError(t, unix.Kill(pid, unix.SIGUSR2)) // it arrives after a repeated signal
+			if strings.HasPrefix(c.launcher, "exec ") {
+				console.see("synced")
+			} else {
+				testlock.Eventually(t, func() bool { return strings.Contains(console.text(), "the lock stays") }, "it waits")
+			}
+			goOn()
+			console.see("signals: 1, the helper lives")
+		})
+	}
+}
+
+func pressCtrlC(c *console, _ int) error {
+	c.press(ctrlC)
+	return nil
+}
+
+func TestCtrlZAndCtrlCWhileTheLockStaysForALeftover(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	c := p.console("-i")
+	c.press("$RUN --ttl 1h -- sh -c 'sleep 60 & echo left\\ pid\\ $!'\n")
+	pid := c.number("left pid ")
+	c.see(fmt.Sprintf("[%d]", pid))
+	c.press(ctrlZ)
+	testlock.Eventually(t, func() bool { return strings.Contains(c.text(), "Stopped") }, "the shell has noticed")
+	testlock.Eventually(t, func() bool { return stopped(pid) }, "the leftover has stopped")
+	require.True(t, p.status().Held)
+	c.press("fg\n")
+	testlock.Eventually(t, func() bool { return !stopped(pid) }, "the leftover continues")
+	c.press(ctrlC)
+	testlock.Eventually(t, func() bool { return !p.status().Held }, "the lock is released")
+	require.False(t, running(pid))
+}
+
+func TestAProgramOnATerminalCanLeaveADaemon(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).console("-c", `$RUN -- sh -c 'setsid sleep 60 <&- >&- 2>&- & echo "pid $!"'; echo "code $?"`)
+	pid := c.number("pid ")
+	killLater(t, pid)
+	c.see("code 0")
+	require.True(t, running(pid))
 }
 
 func TestCtrlCEndsTheScriptToo(t *testing.T) {
