@@ -21,7 +21,7 @@ import (
 // A worker rarely has a lock on a bare majority for as long as a restart takes, so amnesia also sets
 // up such a lock itself.
 func (n *nemesis) amnesia() {
-	const name = "remembered"
+	name := fmt.Sprint("remembered", len(n.faults)) // for a new name, an attempt waits for all nodes
 	order := n.Perm(len(n.w.voters))
 	restarting, outvoted := n.w.voters[order[0]], n.w.voters[order[1]]
 	time.Sleep(n.ttl)
@@ -37,10 +37,9 @@ func (n *nemesis) amnesia() {
 
 	holder := open()
 	defer func() { _ = holder.Close(ctx) }()
-	outvoted.Do("SET", prefix+name, "of a contender")
 	lock, err := holder.Acquire(ctx, name)
 	require.NoError(n.t, err)
-	outvoted.Do("DEL", prefix+name)
+	outvoted.Do("DEL", prefix+name) // as if that node had voted for a contender
 
 	restarting.Kill()
 	require.NoError(n.t, os.RemoveAll(filepath.Join(restarting.Dir(), "appendonlydir")))
