@@ -38,7 +38,7 @@ const watchAfter = 2 * time.Millisecond
 type conn struct {
 	db     *database
 	c      *pgx.Conn
-	hangUp func(context.Context) // closes c; see dialed.hangUp
+	dialed *dialed // closes c
 	pid    int64
 	ttl    time.Duration
 	name   string // the application_name, which no other connection ever has
@@ -87,7 +87,7 @@ func (d *database) connect(ctx context.Context, method string, ttl time.Duration
 		}
 		return nil, fmt.Errorf("cannot open a separate connection for the lock: %w", err)
 	}
-	c.c, c.hangUp = pc.Conn, pc.hangUp
+	c.c, c.dialed = pc.Conn, pc
 	if err = c.configure(ctx, ttl); err != nil {
 		pc.hangUp(ctx)
 		<-pc.PgConn().CleanupDone()
@@ -207,7 +207,8 @@ func (c *conn) Close(ctx context.Context) error {
 	if c.pooled && !c.c.IsClosed() {
 		c.retract(ctx)
 	}
-	c.hangUp(ctx)
+	c.dialed.disconnect(ctx)
+	defer c.dialed.runBeforeClose() // last, so that a slow hook does not keep the lock taken
 	select {
 	case <-c.c.PgConn().CleanupDone():
 	case <-ctx.Done():
@@ -224,15 +225,39 @@ func (c *conn) Close(ctx context.Context) error {
 	return err
 }
 
-// hangUp closes a connection at once, even after a statement was cancelled. pgx alone would then read until the server
+// hangUp closes a connection, and runs the pool's hook.
+func (c *dialed) hangUp(ctx context.Context) {
+	c.disconnect(ctx)
+	c.runBeforeClose()
+}
+
+// disconnect closes a connection at once, even after a statement was cancelled. pgx alone would then read until the server
 // closes its side, for up to 15 seconds. A session that waits for a lock does not do that, so it would stay in the
 // queue.
-func (c *dialed) hangUp(ctx context.Context) {
+func (c *dialed) disconnect(ctx context.Context) {
 	_ = c.Close(ctx) // tells the server, unless a cancelled statement has already closed the connection
 	_ = c.PgConn().Conn().Close()
-	if hook := c.beforeClose; hook != nil {
-		c.beforeClose = nil
-		go hook(c.Conn) // it has no ctx and may hang, so nothing that frees a lock waits for it
+}
+
+// hookPatience is how long we wait for the pool's BeforeClose, which has no ctx and may hang.
+const hookPatience = 250 * time.Millisecond
+
+// runBeforeClose runs the pool's hook once. Like the pool, we wait for it, because it may use
+// something that ends soon after Close, such as the log of a test.
+func (c *dialed) runBeforeClose() {
+	hook := c.beforeClose
+	if hook == nil {
+		return
+	}
+	c.beforeClose = nil
+	done := make(chan struct{})
+	go func() { // ends with the hook
+		defer close(done)
+		hook(c.Conn)
+	}()
+	select {
+	case <-done:
+	case <-time.After(hookPatience):
 	}
 }
 

@@ -84,6 +84,24 @@ func TestBeforeCloseRunsOnceForEachConnectionOfOurs(t *testing.T) {
 	})
 }
 
+// A hook that logs to its test would panic if it ran later.
+func TestCloseWaitsForBeforeClose(t *testing.T) {
+	t.Parallel()
+	db := database(t)
+	eventually(t, func() bool { // a stall can outlast our patience
+		var g gauge
+		pool := connect(t, db.URL(), g.hooks, func(c *pgxpool.Config) {
+			count := c.BeforeClose
+			c.BeforeClose = func(conn *pgx.Conn) { time.Sleep(20 * time.Millisecond); count(conn) }
+		})
+		l := locker(t, "advisory", pool, fencelock.TTL(time.Hour))
+		cycle(t, l, "n")
+		pool.Close()
+		require.NoError(t, l.Close(long(t)))
+		return g.allClosedOnce()
+	}, "BeforeClose has run when Close returns")
+}
+
 func TestABeforeCloseThatHangsKeepsNoSession(t *testing.T) {
 	t.Parallel()
 	db := database(t)
