@@ -21,8 +21,12 @@ type TxToken int64
 // fencelock.ErrHeld and tx can go on.
 //
 // Prefer [WithTxLock] or [WithTxLocks]. TxLock is for a transaction that somebody else begins, and
-// for a name that you only learn inside the transaction. It does not exclude a lease. Lock several
-// names in the order of slices.Sort, as WithTxLocks does, or two transactions can deadlock.
+// for a name that you only learn inside the transaction. Lock several names in the order of
+// slices.Sort, as WithTxLocks does, or two transactions can deadlock.
+//
+// It fails inside fencelock.WithLock for the same name, and while the name has a lease. Neither
+// error matches ErrHeld. If a Locker of this database has ever had the name, TxLock also admits its
+// number to the fence, so that [WithFence] refuses the former holders once tx has committed.
 //
 // Each name takes an entry in the lock table that all sessions of the server share. With the
 // default settings, it is full at about 12,000 names, and then other programs fail, too. So split
@@ -36,15 +40,8 @@ type TxToken int64
 // The wait is an ordinary statement of tx. So your lock_timeout and statement_timeout also end it, and CREATE INDEX
 // CONCURRENTLY waits for it.
 //
-// The lock cannot be lost while tx can still commit, so writes in tx need no fence if only TxLock locks that name. TxLock
-// works behind poolers.
-//
-// TxLock also excludes the holders of [NewAdvisory] on that name. But such a holder may lose its lock without noticing, and
-// write after tx has committed. A fence only refuses that write if tx has admitted its own, greater token:
-//
-//	token, err := pg.TxLock(ctx, tx, name)
-//	...
-//	err = fence.Admit(ctx, name, fencelock.Token(token)) // the fence of tx
+// The lock cannot be lost while tx can still commit, so writes in tx need no fence. TxLock works
+// behind poolers, and also excludes the holders of [NewAdvisory].
 //
 // Under READ COMMITTED, every statement after TxLock sees what earlier holders have committed. Under
 // REPEATABLE READ and SERIALIZABLE, TxLock fails with SQLSTATE 40001 if another TxLock on the name has
@@ -57,8 +54,8 @@ type TxToken int64
 // The lock belongs to the whole database: only fencelock.Prefix separates users, Schema does not.
 // CockroachDB is refused, because its advisory lock functions may not lock.
 //
-// Do not use a name for both TxLock and a lease, row lock or token source. They share a counter, which tx keeps locked
-// until it ends. The options fencelock.Prefix, fencelock.Wait(0), Schema and TablePrefix are allowed here.
+// A lease, row lock or token source with the same name waits for tx, which keeps their counter
+// locked. The options fencelock.Prefix, fencelock.Wait(0), Schema and TablePrefix are allowed here.
 func TxLock(ctx context.Context, tx pgx.Tx, name string, opts ...fencelock.Option) (TxToken, error) {
 	t, set, err := inTx("TxLock", tx, opts, option.ForTxLock)
 	if err != nil {

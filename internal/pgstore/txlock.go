@@ -20,7 +20,8 @@ const (
 )
 
 // raiseCounterInTx leaves the caller's synchronous_commit alone. It returns the token, whether the
-// transaction is without a savepoint, and whether it may miss what an earlier holder has written.
+// transaction is without a savepoint, whether it may miss what an earlier holder has written,
+// whether the name has a lease, and whether a Locker has ever had it.
 //
 // Under REPEATABLE READ and SERIALIZABLE, the snapshot is older than the lock. A TxLock that has
 // committed since then has changed this row in the same commit as its data, so the statement fails
@@ -33,7 +34,9 @@ INSERT INTO fencelock_locks AS l (key, name, token)
 VALUES ($1::bytea, $2::text, greatest(` + Clock + `, ` + EpochStart + `))
 ON CONFLICT (key) DO UPDATE SET token = greatest(l.token + 1, EXCLUDED.token)
 RETURNING token, xmin = pg_current_xact_id()::xid,
-	` + mayMissWrites
+	` + mayMissWrites + `, ` + hasLease + `, ` + hadLocker
+
+const hasLease Statement = `owner IS NOT NULL AND expires_at > clock_timestamp()`
 
 const mayMissWrites Statement = `session IS NOT NULL AND current_setting('transaction_isolation') NOT LIKE 'read%'`
 
@@ -50,7 +53,10 @@ func TxLock(ctx context.Context, function string, tx Querier, tables *Tables, se
 	if err := lease.CheckName(name); err != nil {
 		return 0, err
 	}
-	token, err := txLock(ctx, tx, tables, set.Prefix+name, !set.Given(option.Wait))
+	if err := sqlkit.RefuseInsideWithLock(ctx, name); err != nil {
+		return 0, fmt.Errorf("fencelock: %s %q: %w", function, name, err)
+	}
+	token, err := txLock(ctx, Fence{Tx: tx, Tables: tables, Prefix: set.Prefix}, name, !set.Given(option.Wait))
 	if errors.Is(err, fencelock.ErrHeld) {
 		return 0, &fencelock.HeldError{Name: strings.Clone(name)}
 	}
@@ -65,12 +71,13 @@ func TxLock(ctx context.Context, function string, tx Querier, tables *Tables, se
 //
 // One statement for both would save a round trip, but a waiter would hold a lock on the table.
 // Behind a long session lock, a VACUUM FULL would then wait for it, and block all other names.
-func txLock(ctx context.Context, tx Querier, tables *Tables, key string, wait bool) (token int64, err error) {
+func txLock(ctx context.Context, fence Fence, name string, wait bool) (token int64, err error) {
+	tx, key := fence.Tx, fence.Prefix+name
 	lock := tryTxLock
 	if wait {
 		lock = waitForTxLock
 	}
-	var locked, cockroach, top, oldData bool
+	var locked, cockroach, top, oldData, leased, formerLocker bool
 	switch err = QueryRow(ctx, tx, lock, []any{sqlkit.KeyOf(key).Int64()}, &locked, &cockroach); {
 	case err != nil:
 		return 0, err
@@ -79,13 +86,21 @@ func txLock(ctx context.Context, tx Querier, tables *Tables, key string, wait bo
 	case !locked:
 		return 0, fencelock.ErrHeld
 	}
-	switch err = QueryRow(ctx, tx, tables.SQL(raiseCounterInTx), []any{Key(key), sqlkit.Label(key)}, &token, &top, &oldData); {
+	err = QueryRow(ctx, tx, fence.Tables.SQL(raiseCounterInTx), []any{Key(key), sqlkit.Label(key)},
+		&token, &top, &oldData, &leased, &formerLocker)
+	switch {
 	case err != nil:
 		return 0, err
 	case !top:
 		return 0, errNested // the lock, too, would end with the savepoint
 	case oldData:
 		return 0, errIsolation
+	case leased:
+		return 0, sqlkit.ErrLeased
+	case formerLocker: // its holder may not know yet that the lock has ended
+		if _, err = fence.admit(ctx, name, fencelock.Token(token)); err != nil {
+			return 0, err
+		}
 	}
 	return token, nil
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/fencelock/fencelock/internal/testargs"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/mem"
+	"github.com/fencelock/fencelock/semaphore"
 )
 
 // These are the tests of [RunWithTxLock] about waiting.
@@ -229,18 +231,35 @@ func (t txTest) waitDoesNotLimitFunction() {
 }
 
 func (t txTest) insideWithLock() {
-	for _, locker := range t.lockers() {
+	elsewhere, err := mem.New(mem.NewServer())
+	for _, locker := range append(t.lockers(), testlock.Open(t, elsewhere, err)) {
+		var later context.Context
 		require.NoError(t, fencelock.WithLock(t.ctx(), locker, t.name, func(ctx context.Context, _ fencelock.Token) error {
+			later = context.WithoutCancel(ctx)
 			for _, wait := range append(slices.Clip(waits), []fencelock.Option{fencelock.Wait(0)}) {
-				err := t.pool.WithTxLock(ctx, t.name, increment, wait...)
+				err = t.pool.WithTxLock(ctx, t.name, increment, wait...)
 				require.ErrorContains(t, err, "inside WithLock")
+				require.ErrorContains(t, err, "WithFence", "the way out")
 				require.NotErrorIs(t, err, fencelock.ErrHeld)
 			}
-			require.ErrorIs(t, t.pool.WithTxLock(context.WithoutCancel(ctx), t.name, increment, fencelock.Wait(0)), fencelock.ErrHeld)
-			return t.pool.WithTxLock(ctx, t.name, increment, fencelock.Prefix("free/"))
+			require.ErrorContains(t, t.pool.WithTxLock(later, t.name, increment, fencelock.Wait(0)), "inside WithLock")
+			require.ErrorContains(t, t.pool.WithTxLock(ctx, t.name, increment, fencelock.Prefix("free/")), "inside WithLock")
+			require.ErrorContains(t, t.pool.Transact(ctx, afterTxLock(t.name, increment)), "inside WithLock")
+			return t.pool.WithTxLock(ctx, t.name+"/other", increment)
 		}))
+		require.NoError(t, t.pool.WithTxLock(later, t.name, increment), "the function has returned")
 	}
-	t.requireCount(2)
+	t.requireCount(6)
+}
+
+// A semaphore only limits the load, and the token of a slot is of no use for a fence of its name.
+func (t txTest) insideSemaphore() {
+	locker, err := mem.New(mem.NewServer())
+	slots := semaphore.New(testlock.Open(t, locker, err), 2)
+	require.NoError(t, fencelock.WithLock(t.ctx(), slots, t.name, func(ctx context.Context, _ fencelock.Token) error {
+		return t.pool.WithTxLock(ctx, t.name, increment)
+	}))
+	t.requireCount(1)
 }
 
 func (t txTest) queuesForLease() {

@@ -19,8 +19,12 @@ type TxToken int64
 // if the error matches fencelock.ErrHeld, tx can go on. After any other error, roll tx back.
 //
 // Prefer [WithTxLock] or [WithTxLocks]. TxLock is for a transaction that somebody else begins, and
-// for a name that you only learn inside the transaction. It does not exclude a lease. Lock several
-// names in the order of slices.Sort, as WithTxLocks does, or two transactions can deadlock.
+// for a name that you only learn inside the transaction. Lock several names in the order of
+// slices.Sort, as WithTxLocks does, or two transactions can deadlock.
+//
+// It fails inside fencelock.WithLock for the same name, and while the name has a lease. Neither
+// error matches ErrHeld. If a Locker of this database has ever had the name, TxLock also admits its
+// number to the fence, so that [WithFence] refuses the former holders once tx has committed.
 //
 // Each name takes an entry in the lock table that all sessions of the server share. With the
 // default settings, it is full at about 12,000 names, and then other programs fail, too. So split
@@ -31,8 +35,7 @@ type TxToken int64
 // are renewed through it then expire. If their process freezes, each of its waiters gets the lock
 // in turn, and keeps it for one idle timeout.
 //
-// The lock cannot be lost while tx can still commit, so writes in tx need no fence if only TxLock
-// locks that name. Do not use the name for a lease too.
+// The lock cannot be lost while tx can still commit, so writes in tx need no fence.
 //
 // Under READ COMMITTED, every later statement sees what earlier holders have committed. Under a
 // stricter level, TxLock fails with SQLSTATE 40001 if tx could miss that; then run the transaction
