@@ -29,9 +29,10 @@ func TestMigrateUpgradesFormat1(t *testing.T) {
 		})
 	}
 	all.Wait()
-	require.Len(t, steps, 2)
+	require.Len(t, steps, 3)
 	require.Contains(t, <-steps, "step 2")
 	require.Contains(t, <-steps, "step 3")
+	require.Contains(t, <-steps, "step 4")
 	requireFormat1Kept(t, pool, "fencelock_")
 	for _, style := range sessionStyles {
 		require.Greater(t, cycle(t, locker(t, style, pool), "ahead"), fencelock.Token(4000000000000000))

@@ -48,6 +48,7 @@ func TestAGuardedTransactionRefusesInvalidNamesOfTables(t *testing.T) {
 	requireOptionRefused(t, "Schema", Schema(""))
 	requireOptionRefused(t, "Schema", Schema(tooLong))
 	requireOptionRefused(t, "TablePrefix", TablePrefix(tooLong))
+	requireOptionRefused(t, "Schema", Schema("a"+dollarQuote))
 }
 
 func TestNoCommitIsSentOnceTheContextHasEnded(t *testing.T) {

@@ -54,7 +54,8 @@ var allTables = []table{locksTable, rowsTable, fencesTable, boundTable, epochTab
 
 const (
 	defaultPrefix = "fencelock_"
-	maxIdentifier = 63 // what is longer would be cut by the server
+	maxIdentifier = 63            // what is longer would be cut by the server
+	dollarQuote   = "$fencelock$" // encloses the names of the tables in [closeToDataAPI]
 )
 
 const (
@@ -99,12 +100,12 @@ func TablesOf(set option.Set) (*Tables, error) {
 		prefix = defaultPrefix
 	}
 	if err := checkIdentifier(prefix + string(fencesTable)); err != nil { // no name is longer
-		return nil, fmt.Errorf("option TablePrefix(%q): %w", prefix, err)
+		return nil, fmt.Errorf("option TablePrefix(%.80q): %w", prefix, err)
 	}
 	schema, given := set.Own(schemaKey).(string)
 	if given {
 		if err := checkIdentifier(schema); err != nil {
-			return nil, fmt.Errorf("option Schema(%q): %w", schema, err)
+			return nil, fmt.Errorf("option Schema(%.80q): %w", schema, err)
 		}
 	}
 	return location{schema, prefix}.tables(), nil
@@ -160,9 +161,11 @@ func checkIdentifier(s string) error {
 	case s == "":
 		return errors.New("the name is empty")
 	case len(s) > maxIdentifier:
-		return fmt.Errorf("the name %q has %d bytes, at most %d are allowed", s, len(s), maxIdentifier)
+		return fmt.Errorf("the name %.80q has %d bytes, at most %d are allowed", s, len(s), maxIdentifier)
 	case !utf8.ValidString(s) || strings.ContainsRune(s, 0):
 		return errors.New("the name is not valid UTF-8 or contains a NUL byte")
+	case strings.Contains(s, dollarQuote):
+		return fmt.Errorf("the name contains %s, which quotes our own SQL", dollarQuote)
 	}
 	return nil
 }
