@@ -2,6 +2,7 @@ package pg
 
 import (
 	"context"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -18,6 +19,9 @@ func pinToPrimary(ctx context.Context, c *pgx.Conn) error {
 	}
 	return err
 }
+
+// mayRollBack reports whether sql may be a rollback. A false alarm costs one round trip.
+func mayRollBack(sql string) bool { return strings.Contains(strings.ToLower(sql), "rollback") }
 
 // pgpoolSettings is pgstore.SetUp.Pgpool. Pgpool-II answers its own commands only in the simple
 // protocol.

@@ -37,6 +37,19 @@ func TestReadsStayOnThePrimaryAfterARollbackBehindPgpool(t *testing.T) {
 			require.Equal(t, primary, readSetting(t, tx, "port"), mode)
 			require.NoError(t, run("SAVEPOINT s", "rollback to s", "RELEASE s")(tx))
 			require.Equal(t, primary, readSetting(t, tx, "port"), mode)
+			require.NoError(t, run("SAVEPOINT s")(tx))
+			require.ErrorIs(t, tx.QueryRow(ctx, "Rollback To s").Scan(), pgx.ErrNoRows)
+			require.Equal(t, primary, readSetting(t, tx, "port"), mode)
+			var batch pgx.Batch
+			batch.Queue("ROLLBACK TO s")
+			batch.Queue("SELECT current_setting('port')").QueryRow(func(row pgx.Row) error {
+				var port string
+				require.NoError(t, row.Scan(&port))
+				require.Equal(t, primary, port, mode)
+				return nil
+			})
+			require.NoError(t, tx.SendBatch(ctx, &batch).Close())
+			require.Equal(t, primary, readSetting(t, tx, "port"), mode)
 			require.NoError(t, run("SET TRANSACTION READ ONLY", "SAVEPOINT s", "ROLLBACK TO s")(tx))
 			require.Equal(t, primary, readSetting(t, tx, "port"), mode)
 			return nil

@@ -3,6 +3,7 @@ package pg
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
@@ -26,7 +27,8 @@ type transaction struct {
 	conn       *pgx.Conn
 	id         string // from the admission
 	ended      bool
-	savepoints int // how many have been made
+	savepoints int  // how many have been made
+	unpinned   bool // the last request may have rolled back to a savepoint; see pinToPrimary
 
 	ctx          context.Context //nolint:containedctx // that of the call; LargeObjects takes none
 	largeObjects pgx.Tx          // nil until LargeObjects is called
@@ -129,15 +131,21 @@ type executor interface {
 }
 
 // executor returns the connection only until t has ended. Afterwards, somebody else may have it.
-func (t *userTx) executor() executor {
+// sql are the statements of the request whose command tags we will not see.
+func (t *userTx) executor(ctx context.Context, sql ...string) executor {
 	if t.isEnded() {
 		return closedTx
 	}
+	if c := t.Conn().PgConn(); t.shared.unpinned && !c.IsBusy() && c.TxStatus() == 'T' {
+		_ = pinToPrimary(ctx, t.Conn()) // after a failure, the request finds the connection closed
+		t.shared.unpinned = false
+	}
+	t.shared.unpinned = t.shared.unpinned || slices.ContainsFunc(sql, mayRollBack)
 	return t.Conn()
 }
 
 func (t *userTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	tag, err := t.executor().Exec(ctx, sql, args...)
+	tag, err := t.executor(ctx).Exec(ctx, sql, args...)
 	if err == nil && tag.String() == "ROLLBACK" && t.Conn().PgConn().TxStatus() == 'T' {
 		return tag, pinToPrimary(ctx, t.Conn())
 	}
@@ -145,21 +153,25 @@ func (t *userTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.Comm
 }
 
 func (t *userTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	return t.executor().Query(ctx, sql, args...)
+	return t.executor(ctx, sql).Query(ctx, sql, args...)
 }
 
 func (t *userTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	return t.executor().QueryRow(ctx, sql, args...)
+	return t.executor(ctx, sql).QueryRow(ctx, sql, args...)
 }
 
 func (t *userTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	return t.executor().SendBatch(ctx, b)
+	sql := make([]string, len(b.QueuedQueries))
+	for i, q := range b.QueuedQueries {
+		sql[i] = q.SQL
+	}
+	return t.executor(ctx, sql...).SendBatch(ctx, b)
 }
 
 func (t *userTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
-	return t.executor().Prepare(ctx, name, sql)
+	return t.executor(ctx).Prepare(ctx, name, sql)
 }
 
 func (t *userTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
-	return t.executor().CopyFrom(ctx, table, columns, rows)
+	return t.executor(ctx).CopyFrom(ctx, table, columns, rows)
 }

@@ -97,13 +97,12 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	require.InDelta(t, 500, size/len(names), 100, "the size in docs/sql.md")
 }
 
-func TestALookUpThatReturnsNoRowsAsAnErrorAdmitsNothing(t *testing.T) {
+func TestALookUpThatReturnsNoRowsAsAnErrorKeepsItsToken(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	pool, _ := openPostgres(t)
 	require.ErrorIs(t, pg.WithFence(ctx, pool, "carts/7", 2, func(pgx.Tx) error { return pgx.ErrNoRows }), pgx.ErrNoRows)
-	require.NoError(t, pg.WithFence(ctx, pool, "carts/7", 1, func(pgx.Tx) error { return nil }),
-		"the rollback has undone the admission, as the page warns")
+	require.ErrorIs(t, pg.WithFence(ctx, pool, "carts/7", 1, func(pgx.Tx) error { return nil }), fencelock.ErrStale)
 }
 
 func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {

@@ -25,6 +25,6 @@ const DefaultIdleTimeout = 10 * time.Second
 // Outdated replaces answer, the error of WithFence's function, if the admission could not be kept.
 // It quotes answer but does not match it, because the caller must not act on it.
 func Outdated(answer, cause error) error {
-	return fmt.Errorf("the function has failed with %q and its writes are undone, "+
+	return fmt.Errorf("the function has failed with %q, "+
 		"but what it has read may be out of date: %w", answer.Error(), cause)
 }

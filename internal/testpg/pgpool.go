@@ -2,6 +2,7 @@ package testpg
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -16,6 +17,9 @@ import (
 )
 
 const showPort = "SELECT current_setting('port')"
+
+// pinReads is the setting of Pgpool-II that our page advises.
+const pinReads = "disable_load_balance_on_write = 'trans_transaction'"
 
 // Pgpool-II begins each transaction on both servers, and chooses one for each SELECT. A read from
 // the standby could miss what the previous holder has written.
@@ -35,6 +39,9 @@ func (c Client) staysOnThePrimaryBehindPgpool(t *testing.T, _ *testserver.Postgr
 		"allow_sql_comments":  {listed, "allow_sql_comments = on"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if c.NeedsPgpoolSetting {
+				settings = append(settings, pinReads)
+			}
 			url := testserver.Pgpool(t, pair, settings...)
 			plain, err := pgx.Connect(t.Context(), url)
 			require.NoError(t, err)
@@ -50,16 +57,44 @@ func (c Client) staysOnThePrimaryBehindPgpool(t *testing.T, _ *testserver.Postgr
 		})
 	}
 	t.Run("Check", func(t *testing.T) { c.Lease.namesTheSettingOfPgpool(t, pair) })
-	// With its default, Pgpool-II 4.3 balances the reads again after ROLLBACK TO.
-	t.Run("the setting that the page advises", func(t *testing.T) {
-		with := c.open(t, testserver.Pgpool(t, pair, "disable_load_balance_on_write = 'trans_transaction'"))
-		require.NoError(t, with(testlock.Long(t), "x", 5, func(q Query) error {
-			require.NoError(t, recoverFromError(q))
-			got, err := q(showPort)
-			require.Equal(t, pair.Primary.Strings(showPort)[0], got)
+}
+
+// With its default, Pgpool-II 4.3 balances the reads again after ROLLBACK TO.
+func (c Client) aLaggingStandbyLosesNoUpdate(t *testing.T, _ *testserver.Postgres) {
+	skipIfShort(t)
+	pair := testserver.PostgresPair(t)
+	createTables(t, pair.Primary)
+	pair.Primary.ExecAsOwner("CREATE TABLE counter AS SELECT 0 AS n")
+	pair.WaitSynced()
+	pair.Standby.Exec("SELECT pg_wal_replay_pause()")
+	increment := func(q Query) error {
+		if err := recoverFromError(q); err != nil {
 			return err
-		}))
-	})
+		}
+		n, err := q("SELECT n::text FROM counter")
+		if err != nil {
+			return err
+		}
+		return statements("UPDATE counter SET n = " + n + " + 1")(q)
+	}
+	confirmed := 0
+	for _, setting := range []string{"", pinReads, "disable_load_balance_on_write = 'always'", "load_balance_mode = off"} {
+		with := c.open(t, testserver.Pgpool(t, pair, setting))
+		require.NoError(t, with(testlock.Long(t), "x", 5, increment, c.Serializable), "it is never balanced")
+		confirmed++
+		for range 3 {
+			err := with(testlock.Long(t), "x", 5, increment)
+			if err == nil {
+				confirmed++
+			} else {
+				require.True(t, setting == "" && c.NeedsPgpoolSetting, "%s: %v", setting, err)
+				require.ErrorContains(t, err, "disable_load_balance_on_write")
+				require.NotErrorIs(t, err, pg.ErrCommitUnknown)
+				requireOutdated(t, with(testlock.Long(t), "x", 5, absent), "it may have read from the standby")
+			}
+			require.Equal(t, []string{strconv.Itoa(confirmed)}, pair.Primary.Strings("SELECT n FROM counter"), setting)
+		}
+	}
 }
 
 // eachOutcomeOnPair ends a transaction in each way. idle is the timeout that opts lead to.
@@ -82,6 +117,8 @@ func eachOutcomeOnPair(t *testing.T, pair *testserver.PGPair, with WithFence, id
 	require.NoError(t, run(5, statements("SAVEPOINT a", undone, "ROLLBACK TO a", "SAVEPOINT b", kept, "RELEASE b")))
 	require.NoError(t, run(5, recoverFromError))
 	require.ErrorIs(t, run(4, statements(undone)), fencelock.ErrStale)
+	require.Same(t, errAbsent, with(testlock.Long(t), "absent", 6, absent, opts...))
+	require.ErrorIs(t, with(testlock.Long(t), "absent", 5, absent, opts...), fencelock.ErrStale)
 	require.ErrorIs(t, run(5, func(Query) error { return assert.AnError }), assert.AnError)
 	require.ErrorContains(t, run(5, statements(undone), pg.TablePrefix("missing_")), "Migrate")
 	require.ErrorContains(t, run(5, statements("ROLLBACK", "BEGIN", undone)), "has ended the transaction")

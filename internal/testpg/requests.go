@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -39,19 +40,22 @@ func (c Client) eachRequestFailsInTurn(t *testing.T, db *testserver.Postgres) {
 	sound := c.open(t, db.URL())
 	c.eachRoute(t, db, func(t *testing.T, r *relay, url string) {
 		with := c.open(t, url)
+		eachRequestAfterAnErrorFails(t, r, with, sound)
 		for _, token := range []fencelock.Token{4, 6} { // the fence has admitted 5
 			for _, f := range []fault{lostRequest, lostReply, refused} {
 				for n, reached := 1, true; reached; n++ {
 					name := fmt.Sprintf("%s, token %d, %s %d", t.Name(), token, f, n)
 					require.NoError(t, with(t.Context(), name, 5, func(Query) error { return nil }), name)
-					calls := 0
+					calls, failed := 0, false
 					r.reset(only(n, f))
 					err := with(t.Context(), name, token, func(q Query) error {
 						calls++
-						if failure := write(name)(q); failure != nil {
-							return failure
+						failure := write(name)(q)
+						if failure == nil {
+							failure = recoverFromError(q)
 						}
-						return recoverFromError(q)
+						failed = failure != nil
+						return failure
 					}, pg.Strict())
 					requests := r.reset(nil)
 					reached = n <= len(requests)
@@ -62,8 +66,9 @@ func (c Client) eachRequestFailsInTurn(t *testing.T, db *testserver.Postgres) {
 						return failure
 					})
 					raised := errors.Is(fenceErr, fencelock.ErrStale)
+					written := slices.Contains(entries(db), name)
 					if raised {
-						require.Contains(t, entries(db), name, "the fence was raised without the write")
+						require.True(t, written || failed, "%s: the fence was raised without a write or an error", name)
 					} else {
 						require.NoError(t, fenceErr, name)
 						require.Equal(t, "0", committed, "%s: a write without the fence", name)
@@ -71,7 +76,7 @@ func (c Client) eachRequestFailsInTurn(t *testing.T, db *testserver.Postgres) {
 					unknown := errors.Is(err, pg.ErrCommitUnknown)
 					require.Equal(t, reached && isCommit(requests[n-1]), unknown, "%s: %v", name, err)
 					if !unknown {
-						require.Equal(t, err == nil, raised, "%s: %v", name, err)
+						require.Equal(t, err == nil, written, "%s: %v", name, err)
 					}
 					if token == 4 {
 						require.Zero(t, calls, name)

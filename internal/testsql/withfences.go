@@ -1,7 +1,6 @@
 package testsql
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +24,10 @@ func (hooks TxLocks) runWithFences(t *testing.T) {
 	testfence.RunSeveralNames(t, func(t *testing.T) testfence.Store { return hooks.newTest(t).fencedStore() })
 	hooks.run(t, map[string]func(txTest){
 		"RefusesANilFunction":               txTest.fencesRefuseNil,
-		"ARollbackAdmitsNoToken":            txTest.rollbackAdmitsNone,
+		"AnErrorAdmitsEveryToken":           txTest.errorAdmitsAll,
+		"AnErrorFencesALookUp":              txTest.errorFencesLookUp,
+		"AnErrorStandsBesideOtherCalls":     txTest.errorBesideOtherCalls,
+		"AnErrorIsVerifiedForEachName":      txTest.errorBesideWaitingHolder,
 		"OptionsApplyToEachName":            txTest.optionsApplyToEachName,
 		"SeesTheLastCommitOfEachName":       txTest.seesTheLastCommit,
 		"DoesNotDeadlockBetweenProcesses":   txTest.fencesInAnyOrder,
@@ -61,17 +63,6 @@ func (t txTest) fencesRefuseNil() {
 	err := t.pool.WithFences(t.ctx(), []string{"a"}, tokens{1}, nil)
 	require.ErrorContains(t, err, "WithFences: ")
 	require.ErrorContains(t, err, "the function is nil")
-}
-
-func (t txTest) rollbackAdmitsNone() {
-	names := []string{"a", "b"}
-	fail := func(tx ClientTx) error { return cmp.Or(increment(tx), errUndo) }
-	require.Same(t, errUndo, t.pool.WithFences(t.ctx(), names, tokens{9, 9}, fail, t.Strict))
-	require.PanicsWithValue(t, errUndo, func() {
-		_ = t.pool.WithFences(t.ctx(), names, tokens{9, 9}, func(tx ClientTx) error { panic(fail(tx)) }, t.Strict)
-	})
-	require.NoError(t, t.pool.WithFences(t.ctx(), names, tokens{1, 1}, increment, t.Strict))
-	t.requireCount(1)
 }
 
 func (t txTest) optionsApplyToEachName() {

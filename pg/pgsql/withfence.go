@@ -32,8 +32,8 @@ var ErrCommitUnknown = sqlkit.ErrCommitUnknown
 //
 //   - Use it for every transaction of the job, even one that only reads.
 //   - Inside fn, use only tx, and do not nest calls; see [WithFences]. Savepoints are fine.
-//   - If you act on the absence of a row, return nil, and not sql.ErrNoRows. A rollback also undoes
-//     the admission, so the previous holder could still write.
+//   - An error of fn, such as sql.ErrNoRows, shuts the earlier holders out, too, so the job may act
+//     on it. That does not hold after a panic, or after ctx has ended.
 //   - After [fencelock.ErrStale], fn was not called. After [ErrCommitUnknown], the transaction may
 //     have been committed.
 //
