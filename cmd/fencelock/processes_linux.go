@@ -36,9 +36,12 @@ func adoptOrphans() {
 // setProcessName sets the name that ps shows, and that killall and pkill match.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
-// processesBelow returns the processes below this one, each after its parent. It leaves out those
-// given, and their descendants. It reports whether /proc shows them: it may be missing, or belong
-// to another PID namespace.
+// processesBelow returns the processes below this one, except those given and their descendants. It
+// reports whether /proc shows them: it may be missing, or belong to another PID namespace.
+//
+// The order is that in which to signal them. A script comes before its children, or it could start
+// its next command. Among siblings the highest pid comes first, which in a pipeline is the reader.
+// Otherwise it could take the death of its writer for the end of a complete input.
 func processesBelow(except ...int) (found []process, known bool) {
 	self := os.Getpid()
 	if link, err := os.Readlink("/proc/self"); err != nil || link != strconv.Itoa(self) {
@@ -54,6 +57,9 @@ func processesBelow(except ...int) (found []process, known bool) {
 			q.detached = session != ownSession || q.ignores.has(unix.SIGHUP) && !underNohup
 			children[q.parent] = append(children[q.parent], q)
 		}
+	}
+	for _, siblings := range children {
+		slices.SortFunc(siblings, func(a, b process) int { return b.pid - a.pid })
 	}
 	found = children[self]
 	for i := 0; i < len(found); i++ {

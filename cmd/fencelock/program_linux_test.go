@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -275,6 +276,33 @@ func TestAfterASignalEachLeftoverGetsOneTERMOnceItsParentHasEnded(t *testing.T) 
 			require.False(t, p.status().Held)
 		})
 	}
+}
+
+// The end of a pipeline must not take its writer's death for the end of a complete input.
+func TestTERMReachesTheReaderOfAPipeBeforeItsWriter(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	for range 10 {
+		c := p.job(`sh -c 'echo; exec sleep 60' | sh -c 'read line; echo ready; read line; echo committed'`)
+		require.Equal(t, "ready", c.line())
+		c.signal(unix.SIGTERM)
+		_, stdout, _ := c.wait()
+		require.Empty(t, stdout)
+	}
+}
+
+func TestATeeThatIgnoresTERMLogsTheShutdownAsTheHelpSays(t *testing.T) {
+	t.Parallel()
+	tee := regexp.MustCompile(`\(trap .* tee log\)`).FindString(aboutRun)
+	p, goOn := somewhere(t).withPlanner()
+	d := newDesk(t)
+	c := p.job(`cd ` + d.dir + `; sh -c "$PLANNER" | ` + tee)
+	require.Equal(t, "ready", c.line())
+	c.signal(unix.SIGTERM)
+	require.Equal(t, "told", c.line())
+	goOn()
+	c.wait()
+	require.Equal(t, "ready\ntold\nsignals: 1, the helper lives\n", d.read("log"))
 }
 
 // make passes TERM on to the shell of each recipe, waits for those, and dies of the signal.
