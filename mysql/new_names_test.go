@@ -220,6 +220,10 @@ func TestANewNameCostsNoMoreRoundTrips(t *testing.T) {
 			return func(name string) { require.NoError(t, g(long(t), db, name, func(*sql.Tx) error { return nil })) }
 		}
 	}
+	txLockOnKnown := int64(6) // with the check of its snapshot
+	if hasSnapshotIsolation(s) {
+		txLockOnKnown = 4
+	}
 	for _, c := range []struct {
 		what           string
 		onNew, onKnown int64 // with the release, or with BEGIN and COMMIT
@@ -231,7 +235,7 @@ func TestANewNameCostsNoMoreRoundTrips(t *testing.T) {
 		{"row", 7, 7, locker(mysql.NewRow)}, // and a ping, which is not counted
 		{"tokens", 1, 1, source(mysql.NewTokens)},
 		{"optimistic tokens", 2, 2, source(mysql.NewOptimisticTokens)},
-		{"TxLock", 4, 4, guarded(byTxLock)},
+		{"TxLock", 4, txLockOnKnown, guarded(byTxLock)},
 		{"fence", 3, 5, guarded(byFence)},
 		{"WithFence", 7, 7, guarded(byWithFence)},
 	} {

@@ -218,15 +218,3 @@ func TestContendedTxLocksLoseNoUpdate(t *testing.T) {
 		require.Equal(t, []string{fmt.Sprint(confirmed.Load())}, s.Strings("SELECT n FROM totals"))
 	})
 }
-
-func TestRoundTripsOfTxLock(t *testing.T) {
-	t.Parallel()
-	s := database(t)
-	p := recordOn(t, s.DSN(), "DEFAULT")
-	known := 6
-	if hasSnapshotIsolation(s) {
-		known = 4
-	}
-	require.Len(t, strings.Fields(p.words(guardByTxLock)), 4, "a new name, with BEGIN and COMMIT")
-	require.Len(t, strings.Fields(p.words(guardByTxLock)), known)
-}
