@@ -68,3 +68,17 @@ func TestCloseWaitsNeitherForWaitersNorForABareAcquire(t *testing.T) {
 		}
 	})
 }
+
+func TestTheLossOfASlotDoesNotLookLikeAShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := mem.NewServer()
+		err := fencelock.WithLock(t.Context(), New(open(t, server), 1), "a",
+			func(ctx context.Context, _ fencelock.Token) error {
+				server.Expire(slot("a", 0))
+				<-ctx.Done()
+				return ctx.Err()
+			})
+		require.ErrorIs(t, err, fencelock.ErrLost)
+		require.NotErrorIs(t, err, context.Canceled)
+	})
+}
