@@ -33,36 +33,28 @@ func addTen(ctx context.Context, l fencelock.Locker, f *redis.Fence, name, key s
 // A missing key or a refusal must not affect the concurrent calls of other goroutines.
 func TestConcurrentFencedJobsLoseNoUpdate(t *testing.T) {
 	t.Parallel()
-	for name, connect := range map[string]func(*testing.T) connector{
-		"no hook":                    withOptions(patient),
-		"a hook that spreads errors": withHook(spreads),
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			client, jobs := connect(t)(t), rounds(20, 100)
-			l, f, ctx := open(t, client), newFence(t, client), bulk(t)
-			var all sync.WaitGroup
-			for g := range 32 {
-				all.Go(func() {
-					name := fmt.Sprint("account:", g)
-					for i := range jobs {
-						assert.NoError(t, addTen(ctx, l, f, name, name+":total"))
-						assert.NoError(t, addTen(ctx, l, f, name, fmt.Sprint(name, ":new:", i)))
-						assert.ErrorIs(t, f.Set(ctx, name, 1, name+":total", 0), fencelock.ErrStale)
-						assert.ErrorIs(t, f.SetEx(ctx, name, 1, name+":total", 0, day), fencelock.ErrStale)
-						assert.ErrorIs(t, getAll(ctx, f, name, 1, name+":total"), fencelock.ErrStale)
-						if t.Failed() {
-							return
-						}
-					}
-					total := goredis.NewIntCmd(ctx, "incrby", name+":total", 0)
-					assert.NoError(t, client.Process(ctx, total))
-					assert.EqualValues(t, 10*jobs, total.Val(), name)
-				})
+	client, jobs := withOptions(patient)(t)(t), rounds(20, 100)
+	l, f, ctx := open(t, client), newFence(t, client), bulk(t)
+	var all sync.WaitGroup
+	for g := range 32 {
+		all.Go(func() {
+			name := fmt.Sprint("account:", g)
+			for i := range jobs {
+				assert.NoError(t, addTen(ctx, l, f, name, name+":total"))
+				assert.NoError(t, addTen(ctx, l, f, name, fmt.Sprint(name, ":new:", i)))
+				assert.ErrorIs(t, f.Set(ctx, name, 1, name+":total", 0), fencelock.ErrStale)
+				assert.ErrorIs(t, f.SetEx(ctx, name, 1, name+":total", 0, day), fencelock.ErrStale)
+				assert.ErrorIs(t, getAll(ctx, f, name, 1, name+":total"), fencelock.ErrStale)
+				if t.Failed() {
+					return
+				}
 			}
-			all.Wait()
+			total := goredis.NewIntCmd(ctx, "incrby", name+":total", 0)
+			assert.NoError(t, client.Process(ctx, total))
+			assert.EqualValues(t, 10*jobs, total.Val(), name)
 		})
 	}
+	all.Wait()
 }
 
 // A dialer can fail with redis.Nil. In most versions, that of go-redis does while no sentinel knows

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
@@ -18,6 +19,7 @@ import (
 const addrEnv = "FENCELOCK_REDIS_TEST_ADDR"
 
 func TestMain(m *testing.M) {
+	logging.Disable() // go-redis logs each failed dial, and we stop servers on purpose
 	locktest.Work(func(opts ...fencelock.Option) (locktest.Locker, error) {
 		return redis.New(goredis.NewClient(&goredis.Options{Addr: os.Getenv(addrEnv), ReadTimeout: patience}), opts...)
 	})

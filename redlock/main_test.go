@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -28,6 +29,7 @@ const nodesVar = "FENCELOCK_TEST_REDLOCK_NODES"
 var parallelTests = "8"
 
 func TestMain(m *testing.M) {
+	logging.Disable() // go-redis logs each failed dial, and we stop servers on purpose
 	locktest.Work(func(opts ...fencelock.Option) (locktest.Locker, error) {
 		var clients []redis.UniversalClient
 		for addr := range strings.SplitSeq(os.Getenv(nodesVar), ",") {

@@ -14,7 +14,7 @@ require (
 )
 
 require (
-	github.com/redis/go-redis/v9 v9.20.0
+	github.com/redis/go-redis/v9 v9.20.1
 	github.com/stretchr/testify v1.11.1
 	modernc.org/sqlite v1.57.0
 )

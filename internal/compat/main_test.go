@@ -4,6 +4,8 @@ import (
 	"flag"
 	"testing"
 
+	"github.com/redis/go-redis/v9/logging"
+
 	"github.com/fencelock/fencelock/internal/compat/harness"
 	"github.com/fencelock/fencelock/internal/compat/peer"
 	peerbackends "github.com/fencelock/fencelock/internal/compat/peer/backends"
@@ -11,6 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	logging.Disable() // go-redis logs each failed dial, and we stop servers on purpose
 	// The backends mostly wait for their servers to start, so all of them can do that at once.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)

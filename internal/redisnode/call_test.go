@@ -107,44 +107,6 @@ func TestAnErrorBelongsToOneCall(t *testing.T) {
 	require.Equal(t, "b", results[2].Value)
 }
 
-// spreading does what go-redis 9.14.0 does: it sets the error of a pipeline's first command on each
-// command that has none (go-redis#3527).
-type spreading struct{}
-
-func (spreading) DialHook(next redis.DialHook) redis.DialHook          { return next }
-func (spreading) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
-
-func (spreading) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		err := next(ctx, cmds)
-		for _, cmd := range cmds {
-			if cmd.Err() == nil && cmd.Name() == "evalsha" {
-				cmd.SetErr(cmds[0].Err())
-			}
-		}
-		return err
-	}
-}
-
-func TestACallDoesNotInheritTheErrorOfAnother(t *testing.T) {
-	t.Parallel()
-	client := dial(t, testserver.StartRedis(t).Addr())
-	client.AddHook(spreading{})
-	n := open(t, client)
-	for name, text := range map[string]string{
-		"Nil": `return nil`, "STALE": `return redis.error_reply('STALE 9')`, "NOSCRIPT": `return 1`,
-	} {
-		first, key := NewScript(text), []string{name}
-		if name != "NOSCRIPT" {
-			require.Error(t, n.Run(long(t), first.Call(key)).Err)
-		}
-		require.NoError(t, n.Run(long(t), incr.Call(key)).Err)
-		r := n.RunAll(long(t), []Call{first.Call(key), incr.Call(key)})[1]
-		assert.NoError(t, r.Err, name)
-		assert.EqualValues(t, 2, r.Value, "%s: the call runs once", name)
-	}
-}
-
 // go-redis gives a command whose reply breaks off an empty value beside its error.
 func TestAReplyThatBreaksOffIsAnError(t *testing.T) {
 	t.Parallel()

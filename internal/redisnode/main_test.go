@@ -5,11 +5,15 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/fencelock/fencelock/internal/testserver"
 )
 
-func TestMain(m *testing.M) { testserver.Main(m) }
+func TestMain(m *testing.M) {
+	logging.Disable() // go-redis logs each failed dial, and we stop servers on purpose
+	testserver.Main(m)
+}
 
 // clientTimeout outlasts the ctx of long. With the 3 s of go-redis, a stall would make the client
 // send a request again.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -27,6 +28,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	logging.Disable() // go-redis logs each failed dial, and we stop servers on purpose
 	testserver.RegisterWorker("torture", work)
 	testserver.Main(m)
 }
