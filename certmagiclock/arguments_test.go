@@ -13,6 +13,15 @@ import (
 	"github.com/fencelock/fencelock/mem"
 )
 
+func TestErrorsDoNotRepeatAHugeName(t *testing.T) {
+	locker, err := mem.New(mem.NewServer())
+	require.NoError(t, err)
+	storage, err := certmagiclock.Storage(unlocked{}, locker)
+	require.NoError(t, err)
+	testargs.RequireValidName(t, func(name string) error { return storage.Lock(t.Context(), name) })
+	testargs.RequireValidName(t, func(name string) error { return storage.Unlock(t.Context(), name) })
+}
+
 func TestArgumentsOfLockAndUnlockMayBeReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := mem.NewServer()

@@ -20,3 +20,13 @@ func TestArgumentsOfNewMayBeReused(t *testing.T) {
 	require.Equal(t, "a", lock.Describe())
 	require.Equal(t, "pod-1", lock.Identity())
 }
+
+// The elector would log the name at each attempt, and never lead.
+func TestNewRefusesAHugeName(t *testing.T) {
+	simulate(t, "", func(t *testing.T, w *world) {
+		testargs.RequireValidName(t, func(name string) error {
+			_, err := clientgolock.New(w.open(), name, clientgolock.Config{})
+			return err
+		})
+	})
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
 	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 const (
@@ -48,7 +49,7 @@ var _ fencelock.Fence = (*Fence)(nil)
 // verbs get and patch on these objects.
 func NewFence(client *http.Client, host, path string) (*Fence, error) {
 	if !collectionPath.MatchString(path) {
-		return nil, fmt.Errorf("fencelock: kube.NewFence: %q is not a path such as /api/v1/namespaces/shop/configmaps", path)
+		return nil, fmt.Errorf("fencelock: kube.NewFence: %.80q is not a path such as /api/v1/namespaces/shop/configmaps", path)
 	}
 	objects, err := newCollection(client, host, path)
 	if err != nil {
@@ -60,6 +61,9 @@ func NewFence(client *http.Client, host, path string) (*Fence, error) {
 // Admit implements [fencelock.Fence]. The object must exist. Raising its annotation changes its
 // resourceVersion, so the updates of earlier holders fail even if they are already on their way.
 func (f *Fence) Admit(ctx context.Context, name string, t fencelock.Token) error {
+	if len(name) > option.MaxName {
+		return option.CheckName(name)
+	}
 	return named(name, f.admit(ctx, name, t))
 }
 

@@ -52,7 +52,7 @@ var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 // nothing, and the Locker neither closes nor changes the client.
 func New(client *http.Client, host, namespace string, opts ...fencelock.Option) (*cas.Locker, error) {
 	if !namespaceName.MatchString(namespace) {
-		return nil, fmt.Errorf("fencelock: kube.New: %q is not the name of a namespace", namespace)
+		return nil, fmt.Errorf("fencelock: kube.New: %.80q is not the name of a namespace", namespace)
 	}
 	leases, err := newCollection(client, host, "/apis/coordination.k8s.io/v1/namespaces/"+namespace+"/leases")
 	if err != nil {

@@ -107,5 +107,5 @@ func named(name string, err error) error {
 	if err == nil || errors.Is(err, fencelock.ErrStale) {
 		return err
 	}
-	return fmt.Errorf("fencelock: fence %q: %w", name, err)
+	return fmt.Errorf("fencelock: fence %.200q: %w", name, err)
 }

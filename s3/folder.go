@@ -41,7 +41,7 @@ func newFolder(client *awss3.Client, bucket, dir string) (*folder, error) {
 		return nil, errors.New("the client is nil")
 	}
 	if bucket == "" || strings.Contains(bucket, "/") && !strings.HasPrefix(bucket, "arn:") {
-		return nil, fmt.Errorf("%q is not the name of a bucket", bucket)
+		return nil, fmt.Errorf("%.80q is not the name of a bucket", bucket)
 	}
 	if dir != "" {
 		path := strings.TrimSuffix(dir, "/")

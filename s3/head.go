@@ -10,6 +10,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 const headFormat = 1
@@ -53,6 +54,9 @@ func (f *Fence) readHead(ctx context.Context, name string) (h head, etag string,
 func (f *Fence) update(ctx context.Context, name string, t fencelock.Token, change func(*head) error) (head, error) {
 	if t < 1 {
 		return head{}, fmt.Errorf("the token is %d, but tokens are positive; pass the value of Lock.Token", t)
+	}
+	if len(name) > option.MaxName { // only for writes, so that Get opens whatever is stored
+		return head{}, fmt.Errorf("the name has %d bytes, at most %d are allowed", len(name), option.MaxName)
 	}
 	var sent string // the nonce of our last write
 	for round := range maxRounds {
