@@ -102,7 +102,6 @@ func TestConformance(t *testing.T) {
 	locktest.Run(t, backend(t, testserver.SharedMongoDB(t).Addr(), direct, locktest.ScopeDriver))
 }
 
-// scripts/test-release runs this test of each release against the newest root module.
 func TestConformanceOfTheCore(t *testing.T) {
 	locktest.Run(t, backend(t, testserver.SharedMongoDB(t).Addr(), unsuitable, locktest.ScopeCore))
 }

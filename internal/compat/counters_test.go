@@ -27,7 +27,7 @@ func TestOldAndNewCallsOnRedisShareCounters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
-	binary := program.Build(t, harness.Releases[len(harness.Releases)-1])
+	binary := program.Build(t)
 	for name, run := range map[string]func(*testing.T, counters){
 		"EachShutsOutTheOther": shutOutEachOther, "SumsAreExact": countTogether,
 	} {

@@ -1,8 +1,6 @@
 package compat
 
 import (
-	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -21,8 +19,6 @@ import (
 // admitted has a marked record, with the next token.
 const prunedFixture = "redis-pruned"
 
-var format6 = harness.Release{Format: "format6"}
-
 func prunableFence(t *testing.T, s *testserver.Redis, prefix string) *redis.Fence {
 	opts := append(peer.Config{Prefix: prefix}.Options(), redis.Prunable())
 	fence, err := redis.NewFence(dialRedis(t, s.Addr()), opts...)
@@ -38,8 +34,15 @@ func prune(t *testing.T, fence *redis.Fence) int {
 
 func TestPrunedFenceOpens(t *testing.T) {
 	t.Parallel()
+	for _, format := range harness.FormatsFrom(harness.Format6) {
+		t.Run(string(format), func(t *testing.T) {
+			openPrunedFence(t, harness.ReadFixture(t, format, prunedFixture))
+		})
+	}
+}
+
+func openPrunedFence(t *testing.T, fixture harness.Fixture) {
 	s, ctx := testserver.StartRedis(t), testlock.Long(t)
-	fixture := harness.ReadFixture(t, format6, prunedFixture)
 	all := harness.FromLines[issued](t, fixture.Tokens)
 	require.NotEmpty(t, all)
 	for _, last := range all {
@@ -53,7 +56,6 @@ func TestPrunedFenceOpens(t *testing.T) {
 	}
 }
 
-// The present code writes this fixture, so run the test only while that code has format 6.
 func TestWritePrunedFence(t *testing.T) {
 	harness.SkipUnlessWriting(t)
 	s, ctx := testserver.StartRedis(t), testlock.Long(t)
@@ -74,7 +76,7 @@ func TestWritePrunedFence(t *testing.T) {
 		}
 	}
 	dump := redisStore{t, []*testserver.Redis{s}}.dump()
-	harness.Fixture{Dump: dump, Tokens: harness.ToLines(t, all)}.Write(t, format6, prunedFixture)
+	harness.Fixture{Dump: dump, Tokens: harness.ToLines(t, all)}.Write(t, prunedFixture)
 }
 
 // A floor compares the tokens of different names, which no other fence does.
@@ -114,37 +116,4 @@ func pruneTokensOf(t *testing.T, p harness.Process) {
 		require.ErrorContains(t, fence.Set(ctx, name, token, "data", "late"), "too old")
 		floor = token
 	}
-}
-
-// Narrow ACLs and moving slots keep working only if the fence needs no further command or key.
-func TestAFenceWithoutPrunableRunsTheCommandsOfFormat5(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make test-long runs it")
-	}
-	binary := program.Build(t, harness.Release{Format: "format5", Commit: "c5631d8"})
-	s := testserver.StartRedis(t)
-	c := peer.Config{Kind: "redis", Addrs: []string{s.Addr()}}
-	old := commandsOfFence(t, s, harness.StartOld(t, binary, c))
-	require.NotEmpty(t, old)
-	require.Equal(t, old, commandsOfFence(t, s, startPresent(t, c)))
-}
-
-// commandsOfFence returns what the server runs for some calls of a fence, also inside its scripts.
-func commandsOfFence(t *testing.T, s *testserver.Redis, p harness.Process) (commands []string) {
-	use := func() {
-		s.Do("FLUSHALL")
-		for _, op := range []peer.Op{peer.Admit, peer.WriteOnce, peer.Increment} {
-			p.Do(t, op, "n", 7)
-			p.Refuses(t, op, "n", 6)
-		}
-	}
-	use() // This connects, and loads the scripts.
-	monitor := s.Monitor()
-	use()
-	// The hash of a script differs, as do the id of a Fence and the packed replies that it keeps.
-	varying := regexp.MustCompile(`(?s)[0-9a-f]{40}|[A-Z2-7]{26}(:fencelock .* PX)?`)
-	for _, call := range monitor.Calls() {
-		commands = append(commands, varying.ReplaceAllString(strings.Join(call.Args, " "), "*"))
-	}
-	return commands
 }

@@ -20,29 +20,22 @@ func TestSideBySide(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
-	for _, r := range harness.SelectedReleases() {
-		if !r.SideBySide {
-			continue
-		}
-		t.Run(r.Commit, func(t *testing.T) {
-			binary := program.Build(t, r)
-			t.Run("LongTTL", func(t *testing.T) { handOverLongTTL(t, binary) })
-			for _, b := range backends {
-				t.Run(b.name, func(t *testing.T) {
-					t.Parallel()
-					emptyStore := b.serve(t)
-					for _, kind := range b.kinds {
-						t.Run(kind, func(t *testing.T) {
-							upgrade(t, binary, peer.Config{Kind: kind, Addrs: emptyStore(t).addrs()})
-						})
-					}
+	binary := program.Build(t)
+	t.Run("LongTTL", func(t *testing.T) { handOverLongTTL(t, binary) })
+	for _, b := range backends {
+		t.Run(b.name, func(t *testing.T) {
+			t.Parallel()
+			emptyStore := b.serve(t)
+			for _, kind := range b.kinds {
+				t.Run(kind, func(t *testing.T) {
+					upgrade(t, binary, peer.Config{Kind: kind, Addrs: emptyStore(t).addrs()})
 				})
 			}
 		})
 	}
 }
 
-// canShare lists the kinds of Locker with shared locks in format 2.
+// canShare lists the kinds of Locker with shared locks.
 var canShare = []string{"redis", "pg.NewAdvisory", "etcd", "zk"}
 
 func upgrade(t *testing.T, binary string, c peer.Config) {

@@ -28,21 +28,21 @@ func TestStoredDataOpens(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			emptyStore := b.serve(t)
-			for _, r := range harness.FirstOfEachFormat() {
-				t.Run(r.Format, func(t *testing.T) { openFixture(t, r, b, emptyStore(t)) })
+			for _, format := range harness.FormatsFrom(harness.Format1) {
+				t.Run(string(format), func(t *testing.T) { openFixture(t, format, b, emptyStore(t)) })
 			}
 		})
 	}
 }
 
-func openFixture(t *testing.T, r harness.Release, b backend, s store) {
-	fixture := harness.ReadFixture(t, r, b.name)
+func openFixture(t *testing.T, format harness.Format, b backend, s store) {
+	fixture := harness.ReadFixture(t, format, b.name)
 	s.load(fixture.Dump)
 	all := harness.FromLines[issued](t, fixture.Tokens)
 	eachConfig(t, b, s.addrs(), func(t *testing.T, c peer.Config) {
 		p := startPresent(t, c)
 		p.Do(t, peer.Migrate, "", 0)
-		if r.Format == "format1" {
+		if format == harness.Format1 {
 			migrateRedis(t, c)
 		}
 		checked := 0
@@ -70,24 +70,19 @@ func checkName(t *testing.T, p harness.Process, last issued) {
 
 func TestWriteFixtures(t *testing.T) {
 	harness.SkipUnlessWriting(t)
-	for _, r := range harness.FirstOfEachFormat() {
-		t.Run(r.Format, func(t *testing.T) {
-			binary := program.Build(t, r)
-			for _, b := range backends {
-				t.Run(b.name, func(t *testing.T) {
-					t.Parallel()
-					writeFixture(t, binary, r, b)
-				})
-			}
+	for _, b := range backends {
+		t.Run(b.name, func(t *testing.T) {
+			t.Parallel()
+			writeFixture(t, b)
 		})
 	}
 }
 
-func writeFixture(t *testing.T, binary string, r harness.Release, b backend) {
+func writeFixture(t *testing.T, b backend) {
 	s := b.serve(t)(t)
 	s.inFuture(func(addrs []string) {
 		eachConfig(t, b, addrs, func(t *testing.T, c peer.Config) {
-			p := harness.StartOld(t, binary, c)
+			p := startPresent(t, c)
 			p.Do(t, peer.Migrate, "", 0)
 			for _, name := range namesOf(c) {
 				p.LockOnce(t, name+written)
@@ -97,7 +92,7 @@ func writeFixture(t *testing.T, binary string, r harness.Release, b backend) {
 	})
 	var all []issued
 	eachConfig(t, b, s.addrs(), func(t *testing.T, c peer.Config) {
-		p := harness.StartOld(t, binary, c)
+		p := startPresent(t, c)
 		for _, name := range namesOf(c) {
 			last := issued{c.Kind, c.Prefix, name, p.LockOnce(t, name+written), p.Do(t, peer.Next, name+source, 0)}
 			p.Do(t, peer.Admit, name+admitted, last.Lock)
@@ -108,7 +103,7 @@ func writeFixture(t *testing.T, binary string, r harness.Release, b backend) {
 	if t.Failed() {
 		return
 	}
-	harness.Fixture{Dump: s.dump(), Tokens: harness.ToLines(t, all)}.Write(t, r, b.name)
+	harness.Fixture{Dump: s.dump(), Tokens: harness.ToLines(t, all)}.Write(t, b.name)
 }
 
 // namesOf gives each kind of Locker names of its own, because some share their tables. One name is

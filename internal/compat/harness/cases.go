@@ -11,8 +11,6 @@ import (
 
 // Break lets second break the lock of first.
 func Break(t *testing.T, name string, first, second Process) {
-	// Break of format 2 does not see the first holder of a name on mysql.NewRow.
-	first.LockOnce(t, name)
 	token := first.Do(t, peer.Acquire, name, 0)
 	second.Do(t, peer.Break, name, token)
 	require.Greater(t, second.LockOnce(t, name), token)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var write = flag.Bool("write", false, "let the releases write their fixtures again")
+var write = flag.Bool("write", false, "write the fixtures of the present format")
 
 // SkipUnlessWriting skips a test that writes fixtures, unless it was asked to.
 func SkipUnlessWriting(t *testing.T) {
@@ -31,24 +31,25 @@ type Fixture struct {
 }
 
 // ReadFixture reads from the folder testdata.
-func ReadFixture(t *testing.T, r Release, backend string) Fixture {
-	dump, err := os.ReadFile(r.fixturePath(backend) + ".dump")
+func ReadFixture(t *testing.T, format Format, backend string) Fixture {
+	dump, err := os.ReadFile(format.path(backend) + ".dump")
 	require.NoError(t, err)
-	tokens, err := os.ReadFile(r.fixturePath(backend) + ".tokens")
+	tokens, err := os.ReadFile(format.path(backend) + ".tokens")
 	require.NoError(t, err)
 	return Fixture{string(dump), string(tokens)}
 }
 
-// Write is the reverse of ReadFixture.
-func (f Fixture) Write(t *testing.T, r Release, backend string) {
-	base := r.fixturePath(backend)
+// Write stores f as a fixture of the present format, unless that format already has one.
+func (f Fixture) Write(t *testing.T, backend string) {
+	base := formats[len(formats)-1].path(backend)
+	require.NoFileExists(t, base+".dump", "a fixture never changes; declare a new format first")
 	require.NoError(t, os.MkdirAll(filepath.Dir(base), 0o750))
 	require.NoError(t, os.WriteFile(base+".dump", []byte(f.Dump), 0o600))
 	require.NoError(t, os.WriteFile(base+".tokens", []byte(f.Tokens), 0o600))
 }
 
-func (r Release) fixturePath(backend string) string {
-	return filepath.Join("testdata", r.Format, backend)
+func (f Format) path(backend string) string {
+	return filepath.Join("testdata", string(f), backend)
 }
 
 // Future is where the tokens of the fixtures come from. A token from the past would show nothing,

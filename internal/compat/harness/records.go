@@ -36,22 +36,13 @@ type RecordStore struct {
 // InFuture makes a reply say that the server's clock shows Future.
 func InFuture(reply http.Header) { reply.Set("Date", Future.Format(http.TimeFormat)) }
 
-// Run runs the subtests FORMAT/Write, FORMAT/Open and COMMIT/SideBySide.
+// Run opens the fixtures, and runs the last release beside the present code.
 func (s Records) Run(t *testing.T) {
-	for _, r := range FirstOfEachFormat() {
-		if !r.Records {
-			continue
-		}
-		t.Run(r.Format, func(t *testing.T) {
-			t.Run("Write", func(t *testing.T) { s.write(t, r) })
-			t.Run("Open", func(t *testing.T) { s.open(t, r) })
-		})
+	for _, format := range FormatsFrom(Format3) {
+		t.Run(string(format), func(t *testing.T) { s.open(t, format) })
 	}
-	for _, r := range SelectedReleases() {
-		if r.Records && r.SideBySide {
-			t.Run(r.Commit+"/SideBySide", func(t *testing.T) { s.sideBySide(t, r) })
-		}
-	}
+	t.Run("Write", s.write)
+	t.Run("SideBySide", s.sideBySide)
 }
 
 // record is what a fixture has for one name.
@@ -64,16 +55,16 @@ type record struct {
 // The fence has admitted the token for a second name with this ending, and written nothing there.
 const admitted = " admitted"
 
-func (s Records) write(t *testing.T, r Release) {
+func (s Records) write(t *testing.T) {
 	SkipUnlessWriting(t)
-	binary, store := s.Build(t, r), s.Empty(t, true)
+	store := s.Empty(t, true)
 	all := []record{{Name: "plain"}, {Prefix: "shop-", Name: "unhashed"}, {Name: "kept", Kept: s.Locks}}
 	for _, name := range Names {
 		all = append(all, record{Name: name})
 	}
 	for i := range all {
 		rec := &all[i]
-		p := StartOld(t, binary, peer.Config{Kind: s.Kind, Addrs: store.Addrs, Prefix: rec.Prefix})
+		p := s.StartPresent(t, peer.Config{Kind: s.Kind, Addrs: store.Addrs, Prefix: rec.Prefix})
 		rec.Token = fencelock.Token(Future.UnixMicro())
 		if s.Locks {
 			acquire := peer.Request{Op: peer.Acquire, Name: rec.Name}
@@ -87,11 +78,11 @@ func (s Records) write(t *testing.T, r Release) {
 		p.Do(t, peer.Admit, rec.Name+admitted, rec.Token)
 		p.put(t, "", []peer.Op{peer.Put, peer.Upload}[i%2], rec.Name, rec.Token, "value of "+rec.Name)
 	}
-	Fixture{store.Dump(), ToLines(t, all)}.Write(t, r, s.Kind)
+	Fixture{store.Dump(), ToLines(t, all)}.Write(t, s.Kind)
 }
 
-func (s Records) open(t *testing.T, r Release) {
-	fixture, store := ReadFixture(t, r, s.Kind), s.Empty(t, false)
+func (s Records) open(t *testing.T, format Format) {
+	fixture, store := ReadFixture(t, format, s.Kind), s.Empty(t, false)
 	store.Load(fixture.Dump)
 	all := FromLines[record](t, fixture.Tokens)
 	require.NotEmpty(t, all)
@@ -114,12 +105,12 @@ func (s Records) open(t *testing.T, r Release) {
 	}
 }
 
-func (s Records) sideBySide(t *testing.T, r Release) {
+func (s Records) sideBySide(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")
 	}
 	c := peer.Config{Kind: s.Kind, Addrs: s.Empty(t, false).Addrs}
-	old, present := StartOld(t, s.Build(t, r), c), s.StartPresent(t, c)
+	old, present := StartOld(t, s.Build(t), c), s.StartPresent(t, c)
 	cases := map[string]func(t *testing.T, name string, first, second Process){"Fence": shareFence}
 	if s.Locks {
 		cases["Break"], cases["MinHold"], cases["Count"] = Break, MinHold, count

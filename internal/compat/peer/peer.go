@@ -1,6 +1,5 @@
 // Package peer is a process of a user: it takes locks and writes through fences when it is told to.
-// The tests copy it into the tree of a release and build it there. So it may use only the API of
-// format 1, except in files that the build tags of the formats leave out.
+// The tests also build it in the tree of the last release, so it may use only that release's API.
 package peer
 
 import (

@@ -1,5 +1,3 @@
-//go:build !format1 && !format2 && !format3
-
 package backends
 
 import (

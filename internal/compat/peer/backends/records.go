@@ -1,5 +1,3 @@
-//go:build !format1 && !format2
-
 package backends
 
 import (
@@ -21,7 +19,7 @@ import (
 	"github.com/fencelock/fencelock/kube"
 )
 
-// openRecords opens the kinds that have come with format 3.
+// openRecords opens file and kube.
 func (b *backend) openRecords(c peer.Config) error {
 	switch c.Kind {
 	case "file":

@@ -1,5 +1,5 @@
 // Package peer opens package mongo for the root module's package peer. The tests build it in the
-// tree of a release, so it may use only the API of this module's first release.
+// tree of the last release, so it may use only that release's API.
 package peer
 
 import (

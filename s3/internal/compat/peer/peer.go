@@ -1,5 +1,5 @@
-// Package peer opens package s3 for the root module's package peer. It must compile against every
-// release that has this module.
+// Package peer opens package s3 for the root module's package peer. It must also compile against
+// the last release.
 package peer
 
 import (
