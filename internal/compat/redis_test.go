@@ -125,8 +125,7 @@ func dialRedis(t *testing.T, addr string) goredis.UniversalClient {
 	return client
 }
 
-// migrateRedis does what peer.Migrate does for SQL, if the kind of Locker uses Redis. Package peer
-// cannot, because the releases lack these functions.
+// migrateRedis does what peer.Migrate does for SQL, if the kind of Locker uses Redis.
 func migrateRedis(t *testing.T, c peer.Config) {
 	var opts []fencelock.Option
 	if c.Prefix != "" {
