@@ -236,3 +236,35 @@ func TestASilentServerDelaysWithLocksForFiveSecondsAfterClose(t *testing.T) {
 		require.Empty(t, server.Held())
 	})
 }
+
+// WithLocks leaves the releases to the background after 5 seconds. In turn, these would take minutes.
+func TestCloseDoesNotTakeTheQueuedReleasesOfWithLocksForAJob(t *testing.T) {
+	for name, closesFirst := range map[string]bool{"after WithLocks": false, "during the function": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := mem.NewServer()
+				locker := newLocker(server, fencelock.TTL(time.Hour))
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				result := inBackground(func() error {
+					return fencelock.WithLocks(ctx, struct{ fencelock.Locker }{locker}, numberedNames(1000),
+						func(ctx context.Context, _ []fencelock.Token) error { return stopSlowly(0)(ctx, 0) })
+				})
+				locker.Link().Delay(100 * time.Millisecond)
+				if !closesFirst {
+					cancel()
+					require.ErrorIs(t, <-result, context.Canceled)
+				}
+
+				err := locker.Close(within(t, 20*time.Second))
+				held := len(server.Held())
+				time.Sleep(time.Hour) // for the goroutines that a failure would leave
+				require.NoError(t, err)
+				require.Zero(t, held)
+				if closesFirst {
+					require.ErrorIs(t, <-result, fencelock.ErrLost)
+				}
+			})
+		})
+	}
+}

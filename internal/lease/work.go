@@ -54,6 +54,16 @@ func (l *Locker) endWorkLocked(s *lease) {
 	}
 }
 
+// EndWork implements option.WorkEnder.
+func (k *lock) EndWork() {
+	k.locker.mu.Lock()
+	defer k.locker.mu.Unlock()
+	k.closeWaits = false
+	if k.heir != nil && k.lease.heldForWork {
+		k.locker.loseLocked(k.lease, fencelock.LostError{Reason: fencelock.Closed})
+	}
+}
+
 // releaseHeir is Release for a lock that has an heir. It waits for the server as usual, because the
 // process may exit as soon as WithLock has returned. The result is the loss that the holder knows.
 func (k *lock) releaseHeir(ctx context.Context) error {
