@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"reflect"
 	"regexp"
 	"strconv"
 	"strings"
@@ -115,7 +114,7 @@ type Object interface {
 // resourceVersion between the read and the update. A status update of a custom resource discards
 // the stamp, so it is fenced only after [Fence.Admit].
 func Stamp(o Object, t fencelock.Token) error {
-	if v := reflect.ValueOf(o); o == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+	if o == nil {
 		return errors.New("fencelock: kube.Stamp: the object is nil")
 	}
 	return named(o.GetName(), stamp(o, t))

@@ -198,7 +198,6 @@ func TestFenceRefusesBadInput(t *testing.T) {
 	}
 	require.ErrorContains(t, fence.Admit(t.Context(), "plan?x", 1), `configmaps "plan?x" not found`)
 	require.ErrorContains(t, kube.Stamp(nil, 1), "nil")
-	require.NotPanics(t, func() { require.ErrorContains(t, kube.Stamp((*object)(nil), 1), "nil") })
 	require.ErrorContains(t, kube.Stamp(new(object), 1), "no resourceVersion")
 	require.ErrorContains(t, kube.Stamp(s.get(plan), 0), "tokens are positive")
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 
 	"github.com/jackc/pgx/v5"
 
@@ -79,18 +78,13 @@ var ErrNoRow = sqlkit.ErrNoRow
 //
 // [docs/sql.md#a-token-in-the-row]: https://github.com/fencelock/fencelock/blob/main/docs/sql.md#a-token-in-the-row
 func StaleOrMissing(ctx context.Context, tx pgx.Tx, name string, t fencelock.Token, query string, args ...any) error {
-	if isNil(tx) {
+	if tx == nil {
 		return fmt.Errorf("fencelock: pg.StaleOrMissing: %w", errNilTx)
 	}
 	return pgstore.StaleOrMissing(ctx, defaultMode{tx}, name, t, query, args)
 }
 
 var errNilTx = errors.New("the transaction is nil; begin one with Begin")
-
-func isNil(tx pgx.Tx) bool {
-	v := reflect.ValueOf(tx)
-	return !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil()
-}
 
 // inTx checks the arguments of what works in a transaction of the caller's.
 func inTx(what string, tx pgx.Tx, opts []fencelock.Option, use option.Use) (*pgstore.Tables, option.Set, error) {
@@ -99,7 +93,7 @@ func inTx(what string, tx pgx.Tx, opts []fencelock.Option, use option.Use) (*pgs
 		return nil, set, err
 	}
 	var t *pgstore.Tables
-	if isNil(tx) {
+	if tx == nil {
 		err = errNilTx
 	} else {
 		t, err = pgstore.TablesOf(set)

@@ -166,10 +166,8 @@ func TestAdmitAfterAStaleRead(t *testing.T) {
 
 func TestFenceNeedsATransaction(t *testing.T) {
 	t.Parallel()
-	for _, tx := range []pgx.Tx{nil, (*pgxpool.Tx)(nil)} {
-		_, err := pg.NewFence(tx)
-		require.ErrorContains(t, err, "nil")
-	}
+	_, err := pg.NewFence(nil)
+	require.ErrorContains(t, err, "nil")
 	pool := connect(t, database(t).URL())
 	tx := begin(t, pool)
 	for _, o := range []fencelock.Option{fencelock.TTL(1e9), fencelock.Wait(0), pg.Schema(""), pg.TablePrefix("a\x00"), nil} {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -184,16 +183,14 @@ func TestTxLockThroughPgBouncer(t *testing.T) {
 
 func TestTxLockRefusesWhatItCannotDo(t *testing.T) {
 	t.Parallel()
-	for _, tx := range []pgx.Tx{nil, (*pgxpool.Tx)(nil)} {
-		_, err := pg.TxLock(long(t), tx, "n")
-		require.ErrorContains(t, err, "nil")
-	}
+	_, err := pg.TxLock(long(t), nil, "n")
+	require.ErrorContains(t, err, "nil")
 	tx := begin(t, connect(t, database(t).URL()))
 	for _, o := range []fencelock.Option{fencelock.TTL(time.Second), fencelock.Wait(time.Second), fencelock.Passes(1), fencelock.MinToken(1), fencelock.Holder("x")} {
 		_, err := pg.TxLock(long(t), tx, "n", o)
 		require.Error(t, err)
 	}
-	_, err := pg.TxLock(long(t), tx, "")
+	_, err = pg.TxLock(long(t), tx, "")
 	require.Error(t, err)
 	_, err = pg.TxLock(long(t), tx, "n")
 	require.NoError(t, err, "nothing was sent")

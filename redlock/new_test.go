@@ -25,7 +25,6 @@ func TestNewRefusesWhatCannotBeAQuorum(t *testing.T) {
 	require.NoError(t, err)
 	alias := clients(t, net.JoinHostPort("localhost", port))[0]
 	proxied := clients(t, testserver.NewProxy(t, e[0].Addr()).Addr())[0]
-	var none *redis.Client
 	single := redis.NewClient(&redis.Options{Addr: e[1].Addr(), PoolSize: 1})
 	defer single.Close()
 	for what, c := range map[string]struct {
@@ -35,7 +34,6 @@ func TestNewRefusesWhatCannotBeAQuorum(t *testing.T) {
 		"no node":            {nil, "0 nodes"},
 		"an even number":     {[]redis.UniversalClient{a, b}, "2 nodes"},
 		"nil":                {[]redis.UniversalClient{a, nil, b}, "node 1"},
-		"a nil pointer":      {[]redis.UniversalClient{a, b, none}, "node 2"},
 		"a pool of one":      {[]redis.UniversalClient{single}, "node 0: the Redis client may open only one"},
 		"the same client":    {[]redis.UniversalClient{a, b, a}, "nodes 0 and 2 are the same client"},
 		"the same address":   {[]redis.UniversalClient{a, b, again}, "nodes 0 and 2 are the same server"},

@@ -78,11 +78,7 @@ func TestArgumentsOfAnAbandonedMultiMayBeReused(t *testing.T) {
 func TestMultiRefusesWhatItCannotCopy(t *testing.T) {
 	f, err := zk.NewFence(&lateClient{}) // without a connection, any request would panic
 	require.NoError(t, err)
-	for _, op := range []any{
-		nil, "/path", gozk.SetDataRequest{},
-		(*gozk.CreateRequest)(nil), (*gozk.SetDataRequest)(nil),
-		(*gozk.DeleteRequest)(nil), (*gozk.CheckVersionRequest)(nil),
-	} {
+	for _, op := range []any{nil, "/path", gozk.SetDataRequest{}} {
 		_, err = f.Multi(t.Context(), "a", 1, &gozk.DeleteRequest{}, op)
 		require.ErrorContains(t, err, "operation 1")
 	}

@@ -14,7 +14,7 @@ func cloneOps(ops []any) ([]any, error) {
 	clones := make([]any, len(ops))
 	for i, op := range ops {
 		if clones[i] = cloneOp(op); clones[i] == nil {
-			return nil, fmt.Errorf("operation %d (%T) must be a non-nil pointer to a CreateRequest, "+
+			return nil, fmt.Errorf("operation %d (%T) must be a pointer to a CreateRequest, "+
 				"SetDataRequest, DeleteRequest or CheckVersionRequest of go-zookeeper", i, op)
 		}
 	}
@@ -25,21 +25,13 @@ func cloneOps(ops []any) ([]any, error) {
 func cloneOp(op any) any {
 	switch op := op.(type) {
 	case *gozk.CreateRequest:
-		if op != nil {
-			return &gozk.CreateRequest{Path: strings.Clone(op.Path), Data: slices.Clone(op.Data), Acl: cloneACL(op.Acl), Flags: op.Flags}
-		}
+		return &gozk.CreateRequest{Path: strings.Clone(op.Path), Data: slices.Clone(op.Data), Acl: cloneACL(op.Acl), Flags: op.Flags}
 	case *gozk.SetDataRequest:
-		if op != nil {
-			return &gozk.SetDataRequest{Path: strings.Clone(op.Path), Data: slices.Clone(op.Data), Version: op.Version}
-		}
+		return &gozk.SetDataRequest{Path: strings.Clone(op.Path), Data: slices.Clone(op.Data), Version: op.Version}
 	case *gozk.DeleteRequest:
-		if op != nil {
-			return &gozk.DeleteRequest{Path: strings.Clone(op.Path), Version: op.Version}
-		}
+		return &gozk.DeleteRequest{Path: strings.Clone(op.Path), Version: op.Version}
 	case *gozk.CheckVersionRequest:
-		if op != nil {
-			return &gozk.CheckVersionRequest{Path: strings.Clone(op.Path), Version: op.Version}
-		}
+		return &gozk.CheckVersionRequest{Path: strings.Clone(op.Path), Version: op.Version}
 	}
 	return nil
 }

@@ -80,7 +80,7 @@ func TestFenceAndDataChangeTogether(t *testing.T) {
 func TestFenceRefusesBadInput(t *testing.T) {
 	_, err := zk.NewFence(nil)
 	require.ErrorContains(t, err, "nil")
-	_, err = zk.NewTokens((*gozk.Conn)(nil))
+	_, err = zk.NewTokens(nil)
 	require.ErrorContains(t, err, "nil")
 	c := client(t, testserver.SharedZooKeeper(t).Addr())
 	_, err = zk.NewFence(c, fencelock.TTL(fenceTTL))

@@ -39,17 +39,15 @@ func endedContext() context.Context {
 
 func TestClientsThatCannotWorkAreRefused(t *testing.T) {
 	t.Parallel()
-	for _, client := range []Client{nil, (*redis.Client)(nil), (*redis.ClusterClient)(nil)} {
-		_, err := New(client)
-		require.ErrorContains(t, err, "nil")
-	}
+	_, err := New(nil)
+	require.ErrorContains(t, err, "nil")
 	ring := redis.NewRing(&redis.RingOptions{})
 	defer ring.Close()
 	for _, client := range []Client{ring, struct{ *redis.Ring }{ring}} {
 		_, err := New(client)
 		require.ErrorContains(t, err, "Ring")
 	}
-	_, err := New(switching{})
+	_, err = New(switching{})
 	require.ErrorContains(t, err, "MultiDBClient")
 }
 
