@@ -28,9 +28,12 @@ func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsi
 
 // adoptOrphans makes this process the parent of all orphans below it. Otherwise they would become
 // children of process 1, and descendants would not find them.
-func adoptOrphans() {
-	const setChildSubreaper = 36 // PR_SET_CHILD_SUBREAPER
-	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
+func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
+
+// foregroundGroup is tcgetpgrp(3). IoctlGetInt would misread the pid_t on a big-endian machine.
+func (t terminal) foregroundGroup() (int, error) {
+	group, err := unix.IoctlGetUint32(int(t), unix.TIOCGPGRP)
+	return int(group), err
 }
 
 // setProcessName sets the name that ps shows, and that killall and pkill match.

@@ -7,7 +7,6 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
-	"unsafe"
 )
 
 // terminal is a file descriptor of our controlling terminal, or -1 if we have none, as under cron.
@@ -33,9 +32,8 @@ func (t terminal) exists() bool { return t >= 0 }
 func (t terminal) sends(s syscall.Signal) bool {
 	switch s {
 	case syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH:
-		var group int32
-		_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, uintptr(t), syscall.TIOCGPGRP, uintptr(unsafe.Pointer(&group)))
-		return errno == 0 && int(group) == syscall.Getpgrp()
+		group, err := t.foregroundGroup()
+		return err == nil && group == syscall.Getpgrp()
 	}
 	return false
 }
