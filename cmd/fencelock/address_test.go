@@ -180,3 +180,16 @@ func TestNoMessageContainsAPartOfAPassword(t *testing.T) {
 		}
 	}
 }
+
+func TestAWrongDurationOrNumberIsNotQuoted(t *testing.T) {
+	t.Parallel()
+	for _, args := range [][]string{
+		{"status", "--timeout", "30s --on redis://:zqzq1@db"}, // Go's error quotes it up to the digit
+		{"release", "--token", "zqzq"},
+	} {
+		code, stdout, stderr := fence(t, nil, args...).wait()
+		require.Equal(t, exitUsage, code, stderr)
+		require.Contains(t, stderr, args[1]+" needs a")
+		require.NotContains(t, stdout+stderr, "zqzq")
+	}
+}

@@ -15,36 +15,59 @@ import (
 // when the user presses Tab.
 const completionFlag = "--generate-shell-completion"
 
-// complete answers such a request for a command, whose arguments are args. We must not leave that to
-// package cli: if the line contains "--", it runs the command.
-func complete(c *cli.Command, args []string) []string {
-	if len(args) == 0 {
+// complete answers such a request, whose other arguments are args. We must not leave that to package
+// cli: if the line contains "--", it runs the command. Without an answer, the shell offers files.
+//
+// The request includes the word at the cursor only if that begins with a dash. So a last argument
+// that is "--" or a whole option may be followed by the beginning of a file name.
+func complete(app *cli.Command, args []string) []string {
+	if slices.Contains(args, "--") {
 		return nil
 	}
-	before, word := args[:len(args)-1], args[len(args)-1]
-	own, _ := split(before, c.Flags)
-	inProgram := slices.Contains(before, "--") || c.Name == "run" && len(own) < len(before)
-	if inProgram || !strings.HasPrefix(word, "-") {
-		return nil // the shell offers files
+	if len(args) == 0 || app.Command(args[0]) == nil {
+		return commandNames(app)
 	}
-	return slices.DeleteFunc(optionNames(c), func(name string) bool { return !strings.HasPrefix(name, word) })
+	c, word := app.Command(args[0]), args[len(args)-1]
+	if _, program := split(args[1:], c.Flags); c.Name == "run" && len(program) > 0 {
+		return nil
+	}
+	return slices.DeleteFunc(optionNames(c), func(name string) bool {
+		return name == word || !strings.HasPrefix(name, word)
+	})
 }
 
-// configureCompletion replaces cli's scripts for bash and zsh. Those send the same request for "--"
-// as the beginning of an option and for "--" before the program, so they cannot complete both.
+func optionNames(c *cli.Command) []string {
+	names := []string{"--help"}
+	for _, f := range c.Flags {
+		names = append(names, "--"+f.Names()[0])
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func commandNames(app *cli.Command) []string {
+	names := []string{"completion", "help"} // cli adds them when it runs
+	for _, c := range app.Commands {
+		names = append(names, c.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// configureCompletion replaces cli's script for bash, which passes the line to eval. With that
+// script, Tab runs each $(...) in the line, and after a # it runs the command itself.
 func configureCompletion(c *cli.Command) {
 	c.Hidden, c.Usage = false, "print the completion script for bash, zsh, fish or pwsh"
 	others := c.Action
 	c.Action = func(ctx context.Context, c *cli.Command) error {
-		script, ok := map[string]string{"bash": bashCompletion, "zsh": zshCompletion}[c.Args().First()]
-		if !ok {
+		if c.Args().First() != "bash" {
 			return others(ctx, c)
 		}
 		var cases strings.Builder
 		for _, command := range c.Root().Commands {
 			fmt.Fprintf(&cases, "\t%s) offered='%s' ;;\n", strings.Join(command.Names(), "|"), strings.Join(optionNames(command), " "))
 		}
-		_, err := fmt.Printf(script, cases.String(), strings.Join(commandNames(c.Root()), " "))
+		_, err := fmt.Printf(bashCompletion, cases.String(), strings.Join(commandNames(c.Root()), " "))
 		return err
 	}
 }
@@ -69,30 +92,4 @@ const bashCompletion = `_fencelock() {
 	fi
 }
 complete -o bashdefault -o default -F _fencelock fencelock
-`
-
-const zshCompletion = `#compdef fencelock
-_fencelock() {
-	local end=${words[(i)--]}
-	if ((end < CURRENT)); then
-		shift $end words
-		((CURRENT -= end))
-		_normal
-		return
-	fi
-	local offered
-	case $words[2] in
-%s	esac
-	if ((CURRENT == 2)); then
-		compadd -- %s
-	elif [[ $PREFIX == -* ]]; then
-		compadd -- ${=offered}
-	else
-		_files
-	fi
-}
-compdef _fencelock fencelock
-if [[ $funcstack[1] == _fencelock ]]; then # loaded from fpath
-	_fencelock
-fi
 `

@@ -112,12 +112,10 @@ func TestAMistakeFailsAtOnceAndSaysWhatToWrite(t *testing.T) {
 		"run --name -- true":          "--name has no value",
 		"status --name":               "as in --name nightly",
 		"check --accept":              "as in --accept persistence",
-		"stauts":                      "did you mean status?",
 		"frobnicate":                  `there is no command "frobnicate"; see fencelock help`,
-		"rnu --name x -- true":        `there is no command "rnu"; did you mean run?`,
-		"stats --name x":              `there is no command "stats"; did you mean status?`,
+		"rnu --name x -- true":        `there is no command "rnu"; see fencelock help`,
 		"--name x run true":           "the command comes first",
-		"run --nxme x true":           "did you mean --name?",
+		"run --nxme x true":           `there is no option "--nxme"; see fencelock run --help`,
 		"break --name x":              "--force",
 		"prune --json":                "the option Prunable and call Fence.Prune",
 		"prune":                       "prune is for PostgreSQL and MySQL",
@@ -157,9 +155,28 @@ func TestPressingTabReleasesNothing(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)
 	testlock.Acquire(t, p, "x")
-	_, stdout, _ := p.fence("release", "--force", "--", "--generate-shell-completion").wait()
-	require.True(t, p.status().Held)
-	require.Contains(t, stdout, "--token\n")
+	for _, line := range []string{"release --force", "release --force --", "-- release --force"} {
+		args := strings.Fields(line + " --name x --prefix " + p.prefix + " " + completionFlag)
+		code, _, stderr := fence(t, p.env, args...).wait()
+		require.Zero(t, code, stderr)
+		require.True(t, p.status().Held, line)
+	}
+}
+
+func TestTabOffersCommandsAndOptionsOrLeavesTheWordToTheShell(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"":                `(?s)^admit\n.*\nrun\n`,
+		"break --f":       `^--force\n$`,
+		"replace f --a":   `^--allow-network-fs\n$`,
+		"run --try":       `^$`,
+		"run --name x --": `^$`,
+		"run ls --t":      `^$`,
+	} {
+		code, stdout, stderr := fence(t, nil, append(strings.Fields(line), completionFlag)...).wait()
+		require.Zero(t, code, stderr)
+		require.Regexp(t, want, stdout, line)
+	}
 }
 
 func TestBashCompletesOptionsAndPrograms(t *testing.T) {
