@@ -40,8 +40,8 @@ const (
 //
 // Former holders stay refused, even if the server's clock jumps: each hash slot remembers the
 // greatest token that Prune has deleted there, and a new or pruned name admits only greater ones.
-// A Fence without the option, or of an older release, admits any token for a pruned name. So give
-// the option to all Fences that share a name before the first Prune, and do not remove it later.
+// A Fence without the option admits any token for a pruned name. So give the option to all Fences
+// that share a name before the first Prune, and do not remove it later.
 //
 // # Tokens that are too old
 //
@@ -77,8 +77,8 @@ func Prunable() fencelock.Option {
 //
 // # Records that stay
 //
-// Prune keeps a record unless a Prunable Fence has admitted its latest token. To get rid of a record
-// from an earlier release, take its lock once and call Admit.
+// Prune keeps a record unless a Prunable Fence has admitted its latest token. To get rid of any
+// other record, take its lock once and call Admit.
 //
 // It keeps a record whose token is ahead of the server's clock, in microseconds. The tokens of a
 // ZooKeeper ensemble are ahead after about a hundred elections, so their records then stay. Prune

@@ -251,7 +251,6 @@ func TestTheStateOutlastsARelease(t *testing.T) {
 	requireLeft(t, s, stateOf("fencelock/ahead"), time.Hour+retention)
 }
 
-// Processes of format 3 do not read the floor, and rely on the expiry that they have set.
 func TestOnlyAnExplicitRetentionShortensAnExpiry(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)

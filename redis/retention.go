@@ -20,14 +20,11 @@ const (
 // option for [New] and [NewTokens]. For the records of a [Fence], see [Prunable].
 //
 // Tokens rise without the state, too. A longer time lets Status show the last token of a free name
-// for longer, and is needed while older releases use the same names; see [docs/upgrading-older.md].
-// A state stays beyond the retention only while its token is ahead of both the clock and the floor
-// of its hash slot, as after MinToken.
+// for longer. A state stays beyond the retention only while its token is ahead of both the clock
+// and the floor of its hash slot, as after MinToken.
 //
 // With this option, each grant sets the expiry, even to an earlier time, so give all users of a name
 // the same value. The default never shortens an expiry.
-//
-// [docs/upgrading-older.md]: https://github.com/fencelock/fencelock/blob/main/docs/upgrading-older.md
 func Retention(d time.Duration) fencelock.Option {
 	return func(s *option.Set) { s.Put(retentionKey, d) }
 }

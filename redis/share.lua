@@ -65,7 +65,6 @@ if not joins then
   token = math.max(tick(floor), used + 1, min + 1)
   if token >= 2^53 then return 'full' end
   token = string.format('%.0f', token)
-  if previousHolder and not value then redis.call('HSET', state, 'lost', previousHolder) end
   if not value and (previousHolder or not counter) then
     redis.call('DEL', queue) -- its waiters may be frozen, too; see acquire.lua
   end
@@ -73,7 +72,6 @@ if not joins then
 end
 -- Each time, because the counter does not change while the lock is shared.
 retain(state, counter, floor, token + 0, now, retention)
-if joins then tick(floor) end -- a process of format 3 may have issued the token
 if not shared then
   redis.call('HDEL', state, 'holder')
   redis.call('DEL', shares) -- these have been lost

@@ -20,7 +20,7 @@ end
 -- retain makes the key with a name's counter last for the retention. If neither the clock nor the
 -- floor has reached the token, only this key knows it, so the retention counts from when the clock
 -- has passed the token. An empty retention is the default. That never shortens an expiry, because
--- processes of format 3 do not read the floor.
+-- another process may have set a longer Retention.
 local function retain(key, hadCounter, floor, token, now, retention)
   local ms = retention == '' and DEFAULT_RETENTION or retention
   if token > now and token > tonumber(redis.call('GET', floor) or 0) then
@@ -38,7 +38,7 @@ end
 -- since the last grant. So the counter runs ahead of the floor only if a caller asks for that.
 -- It returns the first and the last token as text, and the clock. It returns nothing if Lua's
 -- numbers cannot hold the tokens.
-local function issue(state, floor, counter, previousHolder, count, min, retention)
+local function issue(state, floor, counter, count, min, retention)
   local last, lastText, now = tick(floor)
   local used = counter and counter + 0 or 0
   if min ~= '0' then used = math.max(used, min + 0) end
@@ -50,7 +50,6 @@ local function issue(state, floor, counter, previousHolder, count, min, retentio
   if counter and last == now and count ~= '1' then
     firstText = string.format('%.0f', math.max(used + 1, last - count + 1))
   end
-  if previousHolder then redis.call('HSET', state, 'lost', previousHolder) end
   redis.call('HSET', state, 'counter', lastText, 'holder', firstText)
   retain(state, counter, floor, last, now, retention)
   return firstText, lastText, now

@@ -22,7 +22,7 @@ if lock == value then
   return withUptime('new')
 end
 
-local counter, unreleased = unpack(redis.call('HMGET', KEYS[2], 'counter', 'unreleased'))
+local counter = redis.call('HGET', KEYS[2], 'counter')
 local free = not lock or string.sub(lock, 1, 33) == attempt .. ':'
 local day, time = MAX_AHEAD, nil
 -- In the usual case, there is no reason to refuse, and the node does not need its clock. Otherwise look for a reason. If
@@ -53,13 +53,8 @@ if not (free and counter and tonumber(first) > tonumber(counter) and tonumber(la
   end
 end
 
--- If the last holder has not released the lock, it has lost it. The fields unreleased and lost tell
--- that to the release.lua of commit 6220475, whose processes may run beside ours.
-if unreleased and unreleased ~= '' and unreleased ~= string.match(lock or '', '%d+$') then
-  redis.call('HSET', KEYS[2], 'lost', unreleased)
-end
 -- The lock comes last. If a command fails, the earlier ones are not undone, and a counter that is too high does no harm.
-redis.call('HSET', KEYS[2], 'counter', last, 'unreleased', last)
+redis.call('HSET', KEYS[2], 'counter', last)
 -- The counter expires seven or eight days after its last token.
 if not counter or math.floor(last / day) > math.floor(counter / day) then
   local now = (time or redis.call('TIME'))[1] * 1000

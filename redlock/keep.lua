@@ -14,6 +14,6 @@ redis.call('SET', KEYS[1], kept, 'PX', ARGV[2])
 local counter, released = unpack(redis.call('HMGET', KEYS[2], 'counter', 'released'))
 if counter then -- see release.lua
   local id = string.sub(ARGV[1], 33 - ID_LENGTH, 32) .. ' '
-  redis.call('HSET', KEYS[2], 'unreleased', '', 'released', string.sub(id .. (released or ''), 1, RELEASED_LENGTH))
+  redis.call('HSET', KEYS[2], 'released', string.sub(id .. (released or ''), 1, RELEASED_LENGTH))
 end
 return 'ours'

@@ -14,8 +14,7 @@
 -- later one.
 local attempt, last, reason, channel, place = unpack(ARGV)
 local lock = redis.call('GET', KEYS[1])
-local counter, unreleased, lost, released =
-  unpack(redis.call('HMGET', KEYS[2], 'counter', 'unreleased', 'lost', 'released'))
+local counter, released = unpack(redis.call('HMGET', KEYS[2], 'counter', 'released'))
 counter, released = counter or '0', released or ''
 local id = string.sub(attempt, -ID_LENGTH) .. ' '
 
@@ -48,18 +47,9 @@ if tonumber(counter) < tonumber(last) then
   end
 end
 
-if deleted and counter ~= '0' then -- a hash without a counter would never expire
-  if lastHere == last and reason == 'release' then released = string.sub(id .. released, 1, RELEASED_LENGTH) end
-  -- The two differ if the node only kept the lock for the attempt, see below. Then the release of an earlier holder may
-  -- still come, and must say that this holder had lost the lock.
-  if unreleased == lastHere or not unreleased then unreleased = '' end
-  redis.call('HSET', KEYS[2], 'unreleased', unreleased, 'released', released)
-end
-
--- See acquire.lua for the field lost. A token above the counter is not noted here. It would make later holders believe
--- that they have lost their locks, too. At maxmemory, a node that did not have the lock notes nothing.
-if reason == 'break' and tonumber(lost or 0) < tonumber(last) and tonumber(last) <= tonumber(counter) then
-  redis.pcall('HSET', KEYS[2], 'lost', last)
+-- A hash without a counter would never expire.
+if deleted and lastHere == last and reason == 'release' and counter ~= '0' then
+  redis.call('HSET', KEYS[2], 'released', string.sub(id .. released, 1, RELEASED_LENGTH))
 end
 
 if reason == 'refused' then

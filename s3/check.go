@@ -12,6 +12,7 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/checkup"
 )
 
@@ -146,7 +147,7 @@ func (f *folder) checkConditions(ctx context.Context) (checkup.Answer, error) {
 		case winners == 1:
 			races, writes = races+1, writes+winners+refused
 		case err == nil: // all were throttled, which shows nothing
-			err = sleep(ctx, time.Second)
+			err = backoff.Sleep(ctx, time.Second)
 		}
 		if err != nil {
 			return checkup.Answer{}, err

@@ -11,6 +11,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 
 	"github.com/fencelock/fencelock/cas"
+	"github.com/fencelock/fencelock/internal/backoff"
 )
 
 const (
@@ -18,18 +19,9 @@ const (
 	maxRetryAfter = time.Minute
 )
 
-// pause is exponential backoff with jitter, up to half a second. This module does not import
-// internal/backoff, because it must compile with later versions of the root module.
+// pause is exponential backoff with jitter, up to half a second.
 func pause(ctx context.Context, round int) error {
-	return sleep(ctx, rand.N(2*time.Millisecond<<min(round, 8)))
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err()
+	return backoff.Sleep(ctx, rand.N(2*time.Millisecond<<min(round, 8)))
 }
 
 // outlastThrottling repeats a write that the server has throttled. It waits for at least a second,
@@ -42,7 +34,7 @@ func outlastThrottling(ctx context.Context, write func() error) error {
 			return err
 		}
 		wait := min(max(throttled.RetryAfter, time.Second), maxRetryAfter)
-		if ended := sleep(ctx, wait+rand.N(wait/4)); ended != nil {
+		if ended := backoff.Sleep(ctx, wait+rand.N(wait/4)); ended != nil {
 			return fmt.Errorf("%w (%w)", ended, err)
 		}
 	}

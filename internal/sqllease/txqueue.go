@@ -8,8 +8,7 @@ import (
 
 // TxQueueID stands for all waiting calls of WithTxLock in the queue. Without a place there, they
 // would starve while leases follow each other. When it is first, the name stays free for [Reserve].
-// The transaction that gets the lock removes it. If none comes, it is removed like any dead waiter,
-// also by earlier releases.
+// The transaction that gets the lock removes it. If none comes, it is removed like any dead waiter.
 const TxQueueID = "ffffffffffffffffffffffffffffffff"
 
 // QueueTx reports whether key, which is prefix + name, has a lease. If so, it puts [TxQueueID] into
