@@ -313,7 +313,7 @@ func TestAnIDMayHaveAFieldNamedID(t *testing.T) {
 	_, err := Load(ctx, c, id, 34, &loaded)
 	require.NoError(t, err)
 	require.Equal(t, invoice{1}, loaded)
-	advised := bson.M{"_id._id": bson.M{"$exists": true}} // by docs/upgrading-older.md
+	advised := bson.M{"_id._id": bson.M{"$exists": true}} // by CHANGELOG.md
 	require.NoError(t, c.FindOne(ctx, advised).Decode(&found))
 	require.Equal(t, invoice{1}, found)
 

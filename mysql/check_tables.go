@@ -54,7 +54,7 @@ func (c *checker) format(ctx context.Context) (a checkup.Answer, err error) {
 		case failure != nil:
 			return a, failure
 		case t.suffix == "locks" && isFormat1(columns):
-			return unusable("the tables are those of an earlier release", "run fencelock migrate, as docs/upgrading.md says")
+			return unusable("the tables have an earlier format", "run fencelock migrate, as CHANGELOG.md says")
 		case t.suffix == "locks" && !slices.Contains(columns, "cancelled"):
 			return unusable("no release has made the table "+name, "use another database; in Go, you can also change the option TablePrefix")
 		}

@@ -163,7 +163,7 @@ func TestCheckOfTheTables(t *testing.T) {
 		r.Require(t, "trial", isUnknown, "tables")
 		assert.NotContains(t, fmt.Sprint(r), "does not tell", "one cause gives one finding")
 	}
-	check(t, mysql.NewLease, dial(t, format1(t).DSN())).Require(t, "tables", isFailure, "earlier release")
+	check(t, mysql.NewLease, dial(t, format1(t).DSN())).Require(t, "tables", isFailure, "earlier format")
 
 	s := database(t)
 	db := dial(t, s.DSN())

@@ -104,7 +104,7 @@ func sessionsAt(b locktest.Backend, server *testserver.MySQL, style string) lock
 	return b
 }
 
-// lockName is the name of the GET_LOCK that a holder has. Released versions use the same.
+// lockName is the name of the GET_LOCK that a holder has. The last release uses the same.
 func lockName(style, name string) string {
 	if style == "row" {
 		return sqlkit.KeyOf("row of fencelock/" + name).Hex()

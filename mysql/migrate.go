@@ -13,16 +13,16 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// Migrate creates the tables if they are missing, and brings those of an earlier release up to
+// Migrate creates the tables if they are missing, and brings those of an earlier format up to
 // date, with all rows kept. It may run at every start, in many processes at the same time, and
 // again after an interruption. If the tables are up to date, it only needs the right to read them.
-// Otherwise it also needs CREATE, ALTER, INSERT and UPDATE. The page [docs/upgrading.md] says when
-// the processes of the earlier release must be stopped first.
+// Otherwise it also needs CREATE, ALTER, INSERT and UPDATE. If the tables have format 1, first stop
+// the processes that use them, as [the changelog] says.
 //
 // If you run your own migrations, use [DDL] for a new database, and [Migrations] for an old one.
 // Of the options, only TablePrefix is allowed here.
 //
-// [docs/upgrading.md]: https://github.com/fencelock/fencelock/blob/main/docs/upgrading.md
+// [the changelog]: https://github.com/fencelock/fencelock/blob/main/CHANGELOG.md#from-format-1
 func Migrate(ctx context.Context, db *sql.DB, opts ...fencelock.Option) error {
 	t, set, err := only("Migrate", opts, option.ForTables, sqlkit.ReportKey)
 	if err != nil {

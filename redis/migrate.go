@@ -20,10 +20,10 @@ type Migration struct {
 	Warnings []string
 }
 
-// Migrate is no set-up step: only those who have run the first release, c550d1c, need it. It carries
-// the fences and token counters of that release, format 1, over to the present keys; see
-// [docs/upgrading.md]. Without it, a fence admits tokens that it refused in format 1. It accepts only
-// the option [fencelock.Prefix]: call it once for each prefix that you use.
+// Migrate is no set-up step: only data of storage format 1 needs it; see [the changelog]. It
+// carries the fences and token counters of that format over to the present keys. Without it, a
+// fence admits tokens that it refused in format 1. It accepts only the option [fencelock.Prefix]:
+// call it once for each prefix that you use.
 //
 // Stop all processes of format 1 first. Where both records exist, Migrate keeps the greater token,
 // and it leaves the old keys in place. So it is safe to run it from several processes at once, and
@@ -37,7 +37,7 @@ type Migration struct {
 // prefix has a hash tag, give that tag to all keys that your fences protect. Migrate reports the
 // fences that need it.
 //
-// [docs/upgrading.md]: https://github.com/fencelock/fencelock/blob/main/docs/upgrading.md
+// [the changelog]: https://github.com/fencelock/fencelock/blob/main/CHANGELOG.md#from-format-1
 func Migrate(ctx context.Context, client Client, opts ...fencelock.Option) (Migration, error) {
 	_, set, err := setUp("Migrate", option.ForNames, client, opts)
 	if err != nil {

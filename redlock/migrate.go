@@ -23,7 +23,7 @@ type Migration struct {
 }
 
 // Migrate carries the token counters of format 1 over to the present keys, at each node; see
-// [docs/upgrading.md]. Without it, tokens that were ahead of the clocks fall. Data of later formats
+// [the changelog]. Without it, tokens that were ahead of the clocks fall. Data of later formats
 // needs no migration. It accepts only the option [fencelock.Prefix]: call it once for each prefix
 // that you use. A fence on one of the nodes needs the Migrate of package redis.
 //
@@ -34,7 +34,7 @@ type Migration struct {
 // A majority is not enough: a node that is left out is like one that has lost its data. So if a
 // node fails, Migrate does the others and returns an error that names it.
 //
-// [docs/upgrading.md]: https://github.com/fencelock/fencelock/blob/main/docs/upgrading.md
+// [the changelog]: https://github.com/fencelock/fencelock/blob/main/CHANGELOG.md#from-format-1
 func Migrate(ctx context.Context, nodes []redis.UniversalClient, opts ...fencelock.Option) (Migration, error) {
 	set, err := lease.Options("redlock.Migrate", option.ForNames, opts)
 	if err != nil {

@@ -60,7 +60,7 @@ func Forbidden(err error, fix string) Answer {
 }
 
 // Steps returns the end of a fix whose procedure stands in a section of the manual, such as
-// "docs/redis.md#persistence". Released programs print the link, so the section keeps its heading.
+// "docs/redis.md#persistence".
 func Steps(section string) string {
 	return "; follow the steps in https://github.com/fencelock/fencelock/blob/main/" + section
 }

@@ -58,7 +58,7 @@ func (c *checker) tables(ctx context.Context) (a checkup.Answer, err error) {
 	case lacks(c.Kind.tables()...)(existing):
 		return checkup.Failure("tables that these locks need are missing", migrate).SkipTrial().EndSurvey(), nil
 	case !existing[locksTable].format2:
-		return checkup.Failure("the tables have an earlier format", "run fencelock migrate, as docs/upgrading.md says").SkipTrial().EndSurvey(), nil
+		return checkup.Failure("the tables have an earlier format", "run fencelock migrate, as CHANGELOG.md says").SkipTrial().EndSurvey(), nil
 	case lacks(allTables...)(existing):
 		a = checkup.Warning("tables that fences or other kinds of locks need are missing", migrate)
 	}
