@@ -11,8 +11,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
@@ -49,14 +47,7 @@ func TestExamples(t *testing.T) {
 }
 
 func ExampleNew() {
-	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second}
-	reconnect.Backoff.MaxDelay = 2 * time.Second // by default, gRPC pauses for up to two minutes
-	client, err := clientv3.New(clientv3.Config{
-		Endpoints:   members, // their addresses, such as etcd1:2379
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect)},
-		// With these two settings, the client notices a member that hangs.
-		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
-	})
+	client, err := etcd.NewClient(clientv3.Config{Endpoints: members}) // such as etcd1:2379
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -87,7 +78,7 @@ func ExampleNew() {
 // holder has been admitted meanwhile.
 func ExampleFence() {
 	// In production, add the settings from the example of New.
-	client, err := clientv3.New(clientv3.Config{Endpoints: members})
+	client, err := etcd.NewClient(clientv3.Config{Endpoints: members})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -127,7 +118,7 @@ func ExampleFence() {
 // A transaction of one's own, with the fence's comparisons added to it.
 func ExampleFence_Txn() {
 	// In production, add the settings from the example of New.
-	client, err := clientv3.New(clientv3.Config{Endpoints: members})
+	client, err := etcd.NewClient(clientv3.Config{Endpoints: members})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -153,7 +144,7 @@ func ExampleFence_Txn() {
 
 func ExampleNewTokens() {
 	// In production, add the settings from the example of New.
-	client, err := clientv3.New(clientv3.Config{Endpoints: members})
+	client, err := etcd.NewClient(clientv3.Config{Endpoints: members})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -15,7 +15,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
@@ -50,16 +49,11 @@ var (
 )
 
 func dial(addrs []string) (*clientv3.Client, error) {
-	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second}
-	reconnect.Backoff.MaxDelay = 2 * time.Second
-	pingTimeout := 20 * time.Second
-	if len(addrs) > 1 { // there is another member to turn to
-		pingTimeout = 2 * time.Second
+	config := clientv3.Config{Endpoints: addrs, Logger: zap.NewNop()}
+	if len(addrs) == 1 { // there is no other member to turn to
+		config.DialKeepAliveTimeout = 20 * time.Second
 	}
-	return clientv3.New(clientv3.Config{
-		Endpoints: addrs, DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: pingTimeout, Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect)},
-	})
+	return etcd.NewClient(config)
 }
 
 // client is closed with the test.

@@ -7,12 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testlock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
 	"github.com/fencelock/fencelock/redlock"
 )
 
@@ -28,11 +29,11 @@ func TestExample(t *testing.T) {
 }
 
 func Example() {
-	var nodes []redis.UniversalClient
+	var nodes []goredis.UniversalClient
 	for _, addr := range servers {
-		nodes = append(nodes, redis.NewClient(&redis.Options{Addr: addr}))
+		nodes = append(nodes, redis.NewClient(&goredis.Options{Addr: addr}))
 	}
-	locker, err := redlock.New(nodes) // for production, see docs/redlock.md#set-up-the-client
+	locker, err := redlock.New(nodes)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -61,7 +62,7 @@ func (sequence) Next(context.Context, string) (fencelock.Token, error) {
 }
 
 func ExampleTokens() {
-	var nodes []redis.UniversalClient // three or five of them
+	var nodes []goredis.UniversalClient // three or five of them
 	locker, err := redlock.New(nodes, redlock.Tokens(sequence{}))
 	if err != nil {
 		fmt.Println(err)
@@ -78,9 +79,9 @@ func ExampleTokens() {
 // Nodes in one rack answer within a few milliseconds: do not wait two seconds for
 // one that is down.
 func ExampleNodeTimeout() {
-	var nodes []redis.UniversalClient
+	var nodes []goredis.UniversalClient
 	for _, addr := range servers {
-		nodes = append(nodes, redis.NewClient(&redis.Options{Addr: addr}))
+		nodes = append(nodes, redis.NewClient(&goredis.Options{Addr: addr}))
 	}
 	locker, err := redlock.New(nodes, redlock.NodeTimeout(100*time.Millisecond))
 	if err != nil {
@@ -94,11 +95,11 @@ func ExampleNodeTimeout() {
 }
 
 func ExampleNew() {
-	a := redis.NewClient(&redis.Options{Addr: "10.0.0.1:6379"})
+	a := redis.NewClient(&goredis.Options{Addr: "10.0.0.1:6379"})
 	defer a.Close()
-	b := redis.NewClient(&redis.Options{Addr: "10.0.0.2:6379"})
+	b := redis.NewClient(&goredis.Options{Addr: "10.0.0.2:6379"})
 	defer b.Close()
-	_, err := redlock.New([]redis.UniversalClient{a, b})
+	_, err := redlock.New([]goredis.UniversalClient{a, b})
 	fmt.Println(err)
 	// Output: fencelock: redlock.New: got 2 nodes, but the number must be odd; use 3 or 5 independent nodes
 }

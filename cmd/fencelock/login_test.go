@@ -95,9 +95,9 @@ func TestAServerThatIsDownGetsNoHintAboutTheLogin(t *testing.T) {
 	require.NotContains(t, stderr, wrappedPasswordHint)
 }
 
-func TestASentinelThatNamesNoPrimaryIsNotCalledUnreachable(t *testing.T) {
+func TestASentinelThatNamesNoPrimaryReportsTheCause(t *testing.T) {
 	t.Parallel()
-	const hint = "check the parameter sentinel_password and the name of the master"
+	const hint = "the parameter sentinel_password, and the primary"
 	primary := testserver.StartRedis(t)
 	sentinel := testserver.RedisSentinel(t, primary)
 	status := func(url string) (code int, stderr string) {
@@ -106,7 +106,7 @@ func TestASentinelThatNamesNoPrimaryIsNotCalledUnreachable(t *testing.T) {
 		return code, stderr
 	}
 	_, stderr := status(sentinel + "/misspelled")
-	require.Contains(t, stderr, hint)
+	require.Contains(t, stderr, "check the MasterName")
 	_, stderr = status(nobody(t) + "/main")
 	require.NotContains(t, stderr, hint)
 
@@ -114,8 +114,9 @@ func TestASentinelThatNamesNoPrimaryIsNotCalledUnreachable(t *testing.T) {
 	defer admin.Close()
 	require.NoError(t, admin.Do(testlock.Long(t), "ACL", "SETUSER", "default", ">zqzq").Err())
 	// A mask in the hint would give the last of these passwords away.
-	for _, query := range []string{"", "?sentinel_password=zqzqzq", "?sentinel_password=master"} {
+	for _, query := range []string{"", "?sentinel_password=zqzqzq", "?sentinel_password=primary"} {
 		_, stderr = status(sentinel + "/main" + query)
+		require.Regexp(t, "NOAUTH|WRONGPASS", stderr)
 		require.Contains(t, stderr, hint)
 	}
 	code, stderr := status(sentinel + "/main?sentinel_password=zqzq")

@@ -13,8 +13,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
@@ -46,7 +44,7 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 			config.Endpoints = voters
 		}
 	}
-	client, err := clientv3.New(config) // if there is a user, it connects to the servers
+	client, err := etcd.NewClient(config) // if there is a user, it connects to the servers
 	if err != nil {
 		return backend{}, failure{exitUnreachable, err}
 	}
@@ -60,7 +58,7 @@ func isLearner(member string, encryption *tls.Config) bool {
 	defer cancel()
 	config := etcdConfig([]string{member}, encryption)
 	config.Context = ctx
-	client, err := clientv3.New(config)
+	client, err := etcd.NewClient(config)
 	if err == nil {
 		defer func() { _ = client.Close() }()
 		_, err = pb.NewClusterClient(client.ActiveConnection()).MemberList(ctx, new(pb.MemberListRequest))
@@ -69,13 +67,8 @@ func isLearner(member string, encryption *tls.Config) bool {
 }
 
 func etcdConfig(members []string, encryption *tls.Config) clientv3.Config {
-	// Without MinConnectTimeout, each attempt to connect would get only as long as the pause.
-	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second}
-	reconnect.Backoff.MaxDelay = 2 * time.Second // by default, gRPC pauses for up to two minutes
 	return clientv3.Config{
 		Endpoints: members, DialTimeout: defTimeout, TLS: encryption,
-		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 2 * time.Second, // to notice a member that hangs
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect)},
-		Logger:      zap.NewNop(), // the client prints errors that it also returns
+		Logger: zap.NewNop(), // the client prints errors that it also returns
 	}
 }

@@ -66,7 +66,7 @@ func TestAJobOutlivesTheHostOfItsPrimaryAndSentinel(t *testing.T) {
 		return strings.Contains(redisClient(t, addr).ClientList(ctx).Val(), "cmd=subscribe")
 	})
 	require.NotEqual(t, -1, used, "the job uses a sentinel")
-	sentinels[0], sentinels[used] = sentinels[used], sentinels[0] // newer clients take the fastest
+	sentinels[0], sentinels[used] = sentinels[used], sentinels[0] // the client takes the fastest
 
 	silence(t, sentinels[0])
 	silence(t, pair.Primary.Addr())

@@ -82,14 +82,9 @@ func newDatabase(t *testing.T, settings ...string) database {
 
 func (db database) items() []string { return db.Strings("SELECT * FROM items ORDER BY 1, 2") }
 
-// openRedis is the guide's replacement for the call of pg.OpenLease. It needs a newer go-redis than
-// this module has, so only buildOnRedis compiles it.
+// openRedis is the guide's replacement for the call of pg.OpenLease.
 const openRedis = `
-client := goredis.NewClient(&goredis.Options{
-	Addr:            os.Getenv("REDIS_ADDR"),
-	DialerRetries:   1,                // gives up on a vanished host
-	ConnMaxIdleTime: 18 * time.Second, // 2/5 of the Locker's TTL; idle connections can die
-})
+client := redis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
 locker, err := redis.New(client, fencelock.TTL(45*time.Second),
 	fencelock.Observe(metrics.Observe), fencelock.Observe(slogobserver.New(slog.Default())))
 `
@@ -136,7 +131,7 @@ func pausingMain(t *testing.T) string {
 	`)
 }
 
-// buildOnRedis follows the guide's last section, with the go-redis of examples/adapters.
+// buildOnRedis follows the guide's last section.
 func buildOnRedis(t *testing.T) (dir string) {
 	source := pausingMain(t)
 	openLease := regexp.MustCompile(`\tlocker, err := pg.OpenLease.*\n.*\n`).FindString(source)
@@ -146,12 +141,7 @@ func buildOnRedis(t *testing.T) (dir string) {
 		"github.com/fencelock/fencelock/redis"
 		goredis "github.com/redis/go-redis/v9"
 	`)
-	client := regexp.MustCompile(`github.com/redis/go-redis/v9 v\S+`)
-	newer := client.FindString(read(t, "../adapters/go.mod"))
-	mod := write(t, "go.mod", client.ReplaceAllString(read(t, "../go.mod"), newer))
-	sums := read(t, "../go.sum") + read(t, "../adapters/go.sum")
-	require.NoError(t, os.WriteFile(strings.TrimSuffix(mod, "mod")+"sum", []byte(sums), 0o600))
-	return build(t, map[string]string{"main.go": source}, "-modfile", mod, "-mod=mod")
+	return build(t, map[string]string{"main.go": source})
 }
 
 // shell runs a script in dir, ends what it has left running, and returns its output.

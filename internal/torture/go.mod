@@ -20,7 +20,6 @@ require (
 	go.mongodb.org/mongo-driver/v2 v2.11.0
 	go.uber.org/zap v1.17.0
 	golang.org/x/sys v0.49.0
-	google.golang.org/grpc v1.83.2
 )
 
 require (
@@ -50,6 +49,7 @@ require (
 	golang.org/x/text v0.43.0 // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20260526163538-3dc84a4a5aaa // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
+	google.golang.org/grpc v1.83.2 // indirect
 	google.golang.org/protobuf v1.36.11 // indirect
 	gopkg.in/yaml.v3 v3.0.1 // indirect
 )

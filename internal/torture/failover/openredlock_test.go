@@ -10,6 +10,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/redis"
 	"github.com/fencelock/fencelock/redlock"
 )
 
@@ -18,10 +19,8 @@ const redlockTTL = 30 * time.Second // a third of it must outlast the restart of
 func openRedlock(addrs []string) (*redlock.Locker, []goredis.UniversalClient, error) {
 	var nodes []goredis.UniversalClient
 	for _, addr := range addrs {
-		nodes = append(nodes, goredis.NewClient(&goredis.Options{
-			Addr:            addr,               // must stay the same when the node restarts
-			ConnMaxIdleTime: redlockTTL * 2 / 5, // idle connections can die silently
-		}))
+		// The address must stay the same when the node restarts.
+		nodes = append(nodes, redis.NewClient(&goredis.Options{Addr: addr}))
 	}
 	locker, err := redlock.New(nodes, fencelock.TTL(redlockTTL))
 	return locker, nodes, err

@@ -1,0 +1,83 @@
+package etcd_test
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+
+	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/testserver"
+)
+
+// internal/torture/failover tests NewClient while a member hangs, and cmd/fencelock with TLS.
+
+func TestNewClientKeepsTheLoginAndTheDialer(t *testing.T) {
+	t.Parallel()
+	server, _ := withPassword(t)
+	var dialled atomic.Bool
+	options := make([]grpc.DialOption, 2)
+	options[0] = grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		dialled.Store(true)
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	})
+	client, err := etcd.NewClient(clientv3.Config{
+		Endpoints: []string{server.Addr()}, Username: testserver.EtcdUser, Password: testserver.EtcdPassword,
+		DialOptions: options[:1], DialKeepAliveTimeout: time.Minute,
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	locker, err := etcd.New(client)
+	release(t, acquire(t, testlock.Open(t, locker, err), "n"))
+	require.True(t, dialled.Load())
+	require.Nil(t, options[1], "the caller's slice is not appended to")
+}
+
+func TestNewClientKeepsDialingThroughALongOutage(t *testing.T) {
+	t.Parallel()
+	own := grpc.WithConnectParams(grpc.ConnectParams{
+		Backoff:           backoff.Config{BaseDelay: 10 * time.Second, MaxDelay: 10 * time.Second, Multiplier: 1},
+		MinConnectTimeout: time.Minute,
+	})
+	for _, c := range []struct {
+		options                   []grpc.DialOption
+		limit, minPause, maxPause time.Duration
+	}{
+		{nil, 20 * time.Second, time.Second / 2, 3 * time.Second},
+		{[]grpc.DialOption{own}, time.Minute, 9 * time.Second, 11 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			deadlines := make(chan time.Time, 1)
+			refuse := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				deadline, _ := ctx.Deadline()
+				deadlines <- deadline
+				return nil, syscall.ECONNREFUSED
+			})
+			client, err := etcd.NewClient(clientv3.Config{
+				Endpoints: []string{"127.0.0.1:1"}, Logger: zap.NewNop(), // refuse dials nothing
+				DialOptions: append(c.options, refuse),
+			})
+			require.NoError(t, err)
+			defer client.Close()
+			client.ActiveConnection().Connect()
+
+			<-deadlines
+			for start := time.Now(); time.Since(start) < 3*time.Minute; {
+				previous := time.Now()
+				require.Equal(t, c.limit, time.Until(<-deadlines), "a distant member has time to answer")
+				require.Greater(t, time.Since(previous), c.minPause)
+				require.Less(t, time.Since(previous), c.maxPause)
+			}
+		})
+	}
+}
