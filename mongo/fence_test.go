@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -264,6 +265,18 @@ func TestTheFenceRefusesBadArgumentsBeforeItSends(t *testing.T) {
 		require.ErrorContains(t, bad.err, bad.want)
 	}
 	require.Len(t, client.commands(), 1)
+}
+
+func TestNoErrorOfTheFenceRepeatsAHugeIDOrKey(t *testing.T) {
+	ctx, c, huge := t.Context(), newCollection(t, shared(t)), strings.Repeat("x", 100_000)
+	_, missing := Load(ctx, c, huge, 33, new(invoice))
+	doc := admit(t, c, huge, 33)
+	noOperator := doc.Update(ctx, bson.M{huge: 1})
+	admit(t, c, huge, 34)
+	for _, err := range []error{missing, noOperator, doc.Update(ctx, setTotal(1))} {
+		require.Error(t, err)
+		require.Less(t, len(err.Error()), 10_000) // a StaleError keeps as much as a lock's name can have
+	}
 }
 
 // sorted is a map that gives its keys a fixed order.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -122,4 +123,19 @@ func TestLongDurationsWorkOrAreRefusedByName(t *testing.T) {
 		require.NoError(t, other.Break(long(t), name, lock.Token()))
 		lease.RenewNow(lock) // Close waits until a heartbeat notices the Break
 	}
+}
+
+func TestNoErrorRepeatsAHugeAddressOrScheme(t *testing.T) {
+	t.Parallel()
+	addr, huge := testserver.SharedZooKeeper(t).Addr(), strings.Repeat("x", 100_000)
+	for _, separator := range []string{"/", ","} {
+		_, err := zk.New([]string{addr + separator + huge})
+		require.Error(t, err)
+		require.Less(t, len(err.Error()), 1000)
+	}
+
+	l, err := zk.New([]string{addr}, zk.Auth(huge, nil))
+	_, err = testlock.Open(t, l, err).TryAcquire(testlock.Long(t), "a")
+	require.ErrorContains(t, err, "the authentication")
+	require.Less(t, len(err.Error()), 1000)
 }

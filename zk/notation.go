@@ -3,6 +3,8 @@ package zk
 import (
 	"fmt"
 	"strings"
+
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 // Other clients of ZooKeeper write a chroot after the servers, and begin paths with a slash. Here,
@@ -19,6 +21,8 @@ func checkAddresses(servers []string, prefix string, hasDialer bool) (warning, e
 	for _, addr := range servers {
 		host, chroot, hasChroot := strings.Cut(addr, "/")
 		switch {
+		case len(addr) > option.MaxName: // the errors below, and those of a dial, would repeat it
+			return nil, fmt.Errorf("the address %.80q… is too long: it has %d bytes", addr, len(addr))
 		case hasChroot && host != "": // without a host, it is the path of a socket, for a Dialer
 			place := strings.TrimLeft(strings.TrimRight(chroot, "/")+"/"+strings.TrimLeft(prefix, "/"), "/")
 			warning = fmt.Errorf("the address %q has a chroot, which is not supported; pass each host:port by itself, "+
