@@ -34,6 +34,12 @@ func New(s Store, opts ...fencelock.Option) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A slot must be claimed within a tenth of the period, and the first use of a name takes 2 s.
+	set.Scheduling.MinPeriod = 30 * time.Second
+	if set.Own(localExpiryKey) != nil {
+		set.Scheduling.Refusal = "with cas.LocalExpiry, a single attempt cannot take over from a " +
+			"replica that has died; use a Locker without that option, or redis.New or pg.NewLease"
+	}
 	return &Locker{lease.New(newDriver(s, set), set), s}, nil
 }
 

@@ -66,7 +66,11 @@ func (d *sessions) free(ctx context.Context, names []string) (int, error) {
 }
 
 // fixTTL makes TTL an option for New only, because the sessions tell the server when they are opened.
-func fixTTL(s *option.Set) { s.Fix(option.TTL) }
+// Such a session cannot keep a schedule.
+func fixTTL(s *option.Set) {
+	s.Fix(option.TTL)
+	s.Scheduling.Refusal = option.EndsWithConnection
+}
 
 // Lock implements session.Session.
 func (c *conn) Lock(ctx context.Context, r lease.Request, wait bool) (g lease.Grant, err error) {

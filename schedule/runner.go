@@ -1,0 +1,132 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/backoff"
+	"github.com/fencelock/fencelock/internal/option"
+)
+
+const (
+	claimSuffix   = "/schedule"
+	maxName       = option.MaxName - len(claimSuffix)
+	claimAttempts = 4
+)
+
+// runner runs the slots of one job. It needs two locks, because a refusal of one lock would not say
+// whether its holder runs this slot, or is left over from an earlier one.
+type runner struct {
+	locker   fencelock.Locker
+	settings settings
+	name     string
+	job      Job
+}
+
+// newRunner checks the arguments for slots with the period of s.
+func newRunner(
+	ctx context.Context, l fencelock.Locker, name string, s slot, job Job,
+) (*runner, error) {
+	switch {
+	case l == nil:
+		return nil, errors.New("the Locker is nil")
+	case job == nil:
+		return nil, errors.New("the job is nil")
+	case s.period < minPeriod:
+		return nil, fmt.Errorf("the period is %v, but must be at least %v", s.period, minPeriod)
+	case name == "":
+		return nil, errors.New("the name is empty")
+	case len(name) > maxName:
+		return nil, fmt.Errorf("the name %.20q… has %d bytes, at most %d are allowed",
+			name, len(name), maxName)
+	}
+	found, err := probe(ctx, l, name)
+	if err != nil {
+		return nil, err
+	}
+	if err = found.check(s); err != nil {
+		return nil, err
+	}
+	return &runner{locker: l, settings: found, name: strings.Clone(name), job: job}, nil
+}
+
+// claim reports whether this replica has won s. It releases the claim before the job begins, so
+// that the server knows its MinHold, and no crash during the job can shorten or prolong it.
+func (r *runner) claim(ctx context.Context, s slot) (won bool, err error) {
+	lock, err := r.acquireClaim(ctx, s)
+	if errors.Is(err, fencelock.ErrHeld) {
+		return false, r.settings.check(s) // the server has chosen its TTL by now
+	}
+	if err != nil {
+		return false, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.margin())
+	defer cancel()
+	// After a slow grant, another replica may have run the slot, and our MinHold could cover the
+	// next.
+	if err = errors.Join(s.checkTime(s.latestClaim()), r.settings.check(s)); err != nil {
+		_ = lock.Release(option.CancelMinHold(ctx)) // if this fails, the claim expires
+		return false, err
+	}
+	// If the release gets no answer, the TTL keeps the claim for long enough.
+	if err = lock.Release(ctx); errors.Is(err, fencelock.ErrLost) {
+		return false, err
+	}
+	return true, nil
+}
+
+// acquireClaim tries again after a refusal that knows of no holder. All replicas ask at the same
+// moment, so on Redlock they can split the vote, and all be refused.
+func (r *runner) acquireClaim(ctx context.Context, s slot) (lock fencelock.Lock, err error) {
+	ctx, cancel := context.WithDeadline(ctx, s.latestClaim())
+	defer cancel()
+	pause := s.margin() / (2 * claimAttempts)
+	pauses := backoff.Backoff{Min: pause, Max: pause, Jitter: backoff.Full}
+	for attempt := 1; ; attempt++ {
+		hold := time.Until(s.holdUntil())
+		if err = s.checkTime(s.latestClaim()); err != nil {
+			return nil, err
+		}
+		lock, err = r.locker.Acquire(ctx, r.name+claimSuffix,
+			r.settings.options(s, fencelock.Wait(0), fencelock.MinHold(hold))...)
+		held, refused := errors.AsType[*fencelock.HeldError](err)
+		anonymous := refused && held.Holder == "" && held.For == 0
+		if !anonymous || attempt == claimAttempts || pauses.Sleep(ctx) != nil {
+			return lock, err
+		}
+	}
+}
+
+// work runs the job for a slot that this replica has claimed.
+func (r *runner) work(ctx context.Context, s slot) error {
+	ctx, cancel := context.WithDeadline(ctx, s.deadline())
+	defer cancel()
+	// The previous job has ended by due. If its replica has died, its lock stays for one more TTL,
+	// and a server may be late in freeing it.
+	expired := s.due.Add(r.settings.ttl(s) + 2*s.margin())
+	wait := max(time.Until(expired).Truncate(time.Millisecond), 0)
+	granted := false
+	err := fencelock.WithLock(ctx, r.locker, r.name,
+		func(ctx context.Context, token fencelock.Token) error {
+			granted = true // from here on, ErrHeld comes from a lock inside the job
+			if err := s.checkTime(s.deadline()); err != nil {
+				return err
+			}
+			return r.job(ctx, s.due, token)
+		}, r.settings.options(s, fencelock.Wait(wait))...)
+	if granted || !errors.Is(err, fencelock.ErrHeld) {
+		return err
+	}
+	// The result must not match ErrHeld, which callers take for "another replica runs it".
+	return errors.Join(errors.New("no replica runs it, because its lock stayed held: "+err.Error()),
+		ctx.Err())
+}
+
+func (r *runner) describe(s slot, err error) error {
+	due := s.due.Format(time.RFC3339Nano)
+	return fmt.Errorf("fencelock: schedule %.80q, slot %s: %w", r.name, due, err)
+}
