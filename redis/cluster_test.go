@@ -122,7 +122,7 @@ func TestCluster(t *testing.T) {
 	t.Run("a plain client does not wait for another node", func(t *testing.T) {
 		l := open(t, dial(t, otherNode(c, "fencelock/plain").Addr()))
 		_, err := l.Acquire(long(t), "plain")
-		require.ErrorContains(t, err, "NewClusterClient")
+		require.ErrorContains(t, err, "ClusterOptions")
 	})
 
 	t.Run("MinReplicas", func(t *testing.T) {

@@ -41,7 +41,7 @@ func lacksPassword(err error) bool { return begins(err, "NOAUTH", tooLongWithout
 // errNeedsCluster is added to a redirection that the client cannot follow.
 var errNeedsCluster = errors.New("the server is part of a cluster; " + useCluster)
 
-const useCluster = "create the client with redis.NewClusterClient, or give the command a redis+cluster:// URL"
+const useCluster = "pass ClusterOptions to redis.NewClient, or give the command a redis+cluster:// URL"
 
 // ServerText returns the text of the server's error in err, without "ERR " and without what hooks
 // have added. It returns "" if there is none.
