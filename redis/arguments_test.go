@@ -56,6 +56,16 @@ func TestArgumentsOfTheFenceMayBeReused(t *testing.T) {
 		},
 		Read: read,
 	})
+	testargs.RunWrites(t, testargs.Name(), testargs.Store{
+		Write: func(ctx context.Context, buf *testargs.Buffer, key string, token fencelock.Token, value string) error {
+			return f.Update(ctx, buf.String(key), token, func(tx *redis.Tx) error {
+				tx.Get(buf.String("data/" + key))
+				tx.Set(buf.String("data/"+key), buf.Bytes(value), 0)
+				return nil
+			})
+		},
+		Read: read,
+	})
 	for form := range 3 {
 		testargs.RunWrites(t, testargs.Name(), testargs.Store{
 			Write: func(ctx context.Context, buf *testargs.Buffer, key string, token fencelock.Token, value string) error {

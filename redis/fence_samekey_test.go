@@ -10,6 +10,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/redis"
 	"github.com/fencelock/fencelock/redlock"
 )
 
@@ -39,6 +40,7 @@ func TestAKeyMayEqualItsName(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.Equal(t, "2", s.Do("HGET", "h", "n"))
+	require.NoError(t, f.Update(ctx, "n", token, addOne("n")))
 }
 
 func TestALockAtTheKeyIsNeitherReadNorOverwritten(t *testing.T) {
@@ -63,6 +65,8 @@ func TestALockAtTheKeyIsNeitherReadNorOverwritten(t *testing.T) {
 		_, err = f.GetAll(ctx, []string{"a", name}, []fencelock.Token{1, 1}, "count", name)
 		require.ErrorContains(t, err, "empty prefix", name)
 		_, err = f.DoAll(ctx, []string{"a", name}, []fencelock.Token{1, 1}, countUp, []string{"count", name})
+		require.ErrorContains(t, err, "empty prefix", name)
+		err = f.Update(ctx, name, 1, func(tx *redis.Tx) error { tx.Del(name); return nil })
 		require.ErrorContains(t, err, "empty prefix", name)
 		require.Positive(t, s.Do("PTTL", name), name)
 	}

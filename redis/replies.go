@@ -29,6 +29,9 @@ const (
 	errorPruned  = "FENCEPRUNED "
 )
 
+// errorChanged begins the error of update.lua for a key that differs from what was read.
+const errorChanged = "CHANGED "
+
 // The modes of the scripts. Those of acquire.lua are of the type waitMode.
 const (
 	modeBreak  = "break"  // release.lua takes the lock away from its holder

@@ -15,7 +15,7 @@ import (
 
 // A guest books several seats, all or none. One round trip admits the tokens of all seats and reads
 // them, and one more writes them. The hash tag {hall} keeps all seats on one shard of a cluster.
-func ExampleFence_GetAll() {
+func ExampleTx_GetMany() {
 	client := goredis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
 	defer client.Close()
 	locker, lockerErr := redis.New(client)
@@ -36,25 +36,21 @@ func book(
 	for _, seat := range seats {
 		keys = append(keys, fmt.Sprint("{hall}:seat:", seat))
 	}
-	return fencelock.WithLocks(ctx, locker, keys, func(ctx context.Context, tokens []fencelock.Token) error {
-		owners, err := fence.GetAll(ctx, keys, tokens, keys...)
-		if err != nil {
-			return err
-		}
-		for i, owner := range owners { // nil if the key is missing
-			if owner != nil && owner != guest {
+	take := func(tx *redis.Tx) error {
+		for i, owner := range tx.GetMany(keys...) {
+			switch err := owner.Err(); {
+			case errors.Is(err, goredis.Nil):
+				tx.Set(keys[i], guest, 0)
+			case err != nil:
+				return err
+			case owner.Val() != guest:
 				return fmt.Errorf("seat %d is taken", seats[i])
 			}
 		}
-		// The script looks again, because a failover can come between the read and the write.
-		const write = `
-			for _, key in ipairs(KEYS) do
-				local owner = redis.call('GET', key)
-				if owner and owner ~= ARGV[1] then return redis.error_reply('ERR a seat has been taken') end
-			end
-			for _, key in ipairs(KEYS) do redis.call('SET', key, ARGV[1]) end
-			return 1`
-		_, err = fence.DoAll(ctx, keys, tokens, write, keys, guest)
-		return err
-	})
+		return nil
+	}
+	return fencelock.WithLocks(ctx, locker, keys,
+		func(ctx context.Context, tokens []fencelock.Token) error {
+			return fence.UpdateAll(ctx, keys, tokens, take)
+		})
 }
