@@ -93,15 +93,16 @@ func (g *guard) awaitLeftovers() {
 		if len(left) == 0 {
 			return
 		}
-		if g.interrupted && !g.stopped {
-			g.terminateOrphans(left)
+		pause := poll
+		if g.interrupted && !g.stopped && g.terminateOrphans(left) {
+			pause = fastPoll // more of them may be due
 		}
 		inGrace := g.stopped && !g.killed
 		if poll == fastPoll && !inGrace && time.Since(began) >= quietWait {
 			_, _ = unix.Write(g.socket, []byte(waitsFor+nameOrphans(left)))
 			poll = slowPoll
 		}
-		g.handleEvent(time.After(poll))
+		g.handleEvent(time.After(pause))
 	}
 }
 

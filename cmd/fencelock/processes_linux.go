@@ -43,8 +43,8 @@ func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(na
 // reports whether /proc shows them: it may be missing, or belong to another PID namespace.
 //
 // The order is that in which to signal them. A script comes before its children, or it could start
-// its next command. Among siblings the highest pid comes first, which in a pipeline is the reader.
-// Otherwise it could take the death of its writer for the end of a complete input.
+// its next command. Among siblings the highest pid comes first, with all below it. In a pipeline
+// that is the reader, which could otherwise take the death of its writer for the end of its input.
 func processesBelow(except ...int) (found []process, known bool) {
 	self := os.Getpid()
 	if link, err := os.Readlink("/proc/self"); err != nil || link != strconv.Itoa(self) {
@@ -64,18 +64,22 @@ func processesBelow(except ...int) (found []process, known bool) {
 	for _, siblings := range children {
 		slices.SortFunc(siblings, func(a, b process) int { return b.pid - a.pid })
 	}
-	found = children[self]
-	for i := 0; i < len(found); i++ {
-		found = append(found, children[found[i].pid]...)
+	return appendBelow(nil, self, children), true
+}
+
+// appendBelow appends the descendants of pid, depth first.
+func appendBelow(found []process, pid int, children map[int][]process) []process {
+	for _, q := range children[pid] {
+		found = appendBelow(append(found, q), q.pid, children)
 	}
-	return found, true
+	return found
 }
 
 // parseStat reads "PID (NAME) STATE PARENT ...", where the name may contain spaces and parentheses.
 // The text is empty if the process has just ended.
 func parseStat(text string) (_ process, session int, ok bool) {
 	// These are the numbers of the fields in proc_pid_stat(5).
-	const state, parent, group, sid, sigignore, sigcatch = 3, 4, 5, 6, 33, 34
+	const state, parent, group, sid, threads, sigignore, sigcatch = 3, 4, 5, 6, 20, 33, 34
 	pid, rest, _ := strings.Cut(text, " (")
 	end := strings.LastIndexByte(rest, ')')
 	if end < 0 {
@@ -92,6 +96,6 @@ func parseStat(text string) (_ process, session int, ok bool) {
 	return process{
 		pid: number(1), name: rest[:end], parent: number(parent), group: number(group),
 		ignores: signalSet(number(sigignore)), handles: signalSet(number(sigcatch)),
-		zombie: fields[state-1] == "Z",
+		zombie: fields[state-1] == "Z" && number(threads) <= 1, // the state is the main thread's
 	}, number(sid), true
 }

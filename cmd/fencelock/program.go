@@ -135,16 +135,35 @@ func (p *program) beginLinger() {
 	p.mayLeaveDaemons = !p.interrupted && !p.stopped
 }
 
-// terminateOrphans sends one TERM to each of the members whose parent has ended. It leaves their
-// children to them.
-func (p *program) terminateOrphans(members []process) {
+// terminateOrphans sends one TERM to members whose parent has ended, and reports whether there were
+// any. It leaves their children to them.
+func (p *program) terminateOrphans(members []process) bool {
+	orphans := p.nextOrphans(members)
+	for _, pid := range orphans {
+		p.handling[pid] = 0
+		p.expectRelay(pid, members)
+		terminate(pid)
+	}
+	return len(orphans) > 0
+}
+
+// nextOrphans returns the orphans that get TERM now. Those after the first one with children wait
+// for the next call. In "dump | upload.sh", the script can then end, and the uploader that it leaves
+// gets TERM before dump does. Otherwise it would see the end of its input, and commit half a dump.
+func (p *program) nextOrphans(members []process) (orphans []int) {
+	parents := map[int]bool{}
+	for _, q := range members {
+		parents[q.parent] = true
+	}
 	for _, q := range members {
 		if _, noted := p.handling[q.pid]; q.isOrphan() && !noted {
-			p.handling[q.pid] = 0
-			p.expectRelay(q.pid, members)
-			terminate(q.pid)
+			orphans = append(orphans, q.pid)
+			if parents[q.pid] {
+				break
+			}
 		}
 	}
+	return orphans
 }
 
 // stop sends TERM to the whole job.

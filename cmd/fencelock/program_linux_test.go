@@ -291,6 +291,40 @@ func TestTERMReachesTheReaderOfAPipeBeforeItsWriter(t *testing.T) {
 	}
 }
 
+// A limit or a loss signals the whole job in the order of the table.
+func TestTheChildOfAPipesReaderComesBeforeItsWriter(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).job(`sh -c 'echo $$; exec sleep 60' |
+		sh -c 'read writer; echo $writer; echo $$; sh -c "echo \$\$; exec cat"; echo next'`)
+	writer, reader, child := number(t, c.line()), number(t, c.line()), number(t, c.line())
+	if reader < writer {
+		t.Skip("the pids have wrapped around")
+	}
+	order := slices.DeleteFunc(descendants(), func(pid int) bool {
+		return pid != writer && pid != reader && pid != child
+	})
+	require.Equal(t, []int{reader, child, writer}, order)
+}
+
+func TestTheWriterOfAPipeGetsTERMAfterTheChildOfItsReader(t *testing.T) {
+	t.Parallel()
+	guard := os.Getpid()
+	writer, reader := process{pid: -3, parent: guard}, process{pid: -2, parent: guard}
+	child, orphan := process{pid: -1, parent: reader.pid}, process{pid: -1, parent: guard}
+	had := map[int]int{reader.pid: 0}
+	for name, c := range map[string]struct {
+		members  []process
+		handling map[int]int
+		want     []int
+	}{
+		"at first":             {[]process{reader, child, writer}, nil, []int{reader.pid}},
+		"the reader has ended": {[]process{orphan, writer}, had, []int{orphan.pid, writer.pid}},
+		"the reader survives":  {[]process{reader, child, writer}, had, []int{writer.pid}},
+	} {
+		require.Equal(t, c.want, (&program{handling: c.handling}).nextOrphans(c.members), name)
+	}
+}
+
 func TestATeeThatIgnoresTERMLogsTheShutdownAsTheHelpSays(t *testing.T) {
 	t.Parallel()
 	tee := regexp.MustCompile(`\(trap .* tee log\)`).FindString(aboutRun)
@@ -460,4 +494,15 @@ func TestTheNameOfAProcessCannotForgeItsFields(t *testing.T) {
 	require.Equal(t, process{pid: 7, name: "a) Z 1 (b", parent: 2, group: 3, ignores: 1, handles: 16384}, q)
 	require.Equal(t, 4, session)
 	require.True(t, q.ignores.has(unix.SIGHUP) && q.handles.has(unix.SIGTERM))
+}
+
+// After pthread_exit in main, the state is Z although the other threads keep working.
+func TestAProcessRunsUntilItsLastThreadHasEnded(t *testing.T) {
+	t.Parallel()
+	for threads, zombie := range map[int]bool{1: true, 2: false} {
+		zeros := strings.Repeat(" 0", 14)
+		q, _, ok := parseStat(fmt.Sprintf("7 (a) Z 2 3%s %d%s\n", zeros, threads, zeros))
+		require.True(t, ok)
+		require.Equal(t, zombie, q.zombie, "%d threads", threads)
+	}
 }
