@@ -2,6 +2,7 @@ package testsql
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -185,7 +186,16 @@ func staleOrMissing(t *testing.T, d Database) {
 	require.ErrorContains(t, why(1, 11), "admission")
 	require.ErrorContains(t, why(2, 9), "NOT NULL")
 	require.ErrorIs(t, why(3, 9), d.ErrNoRow)
-	require.ErrorContains(t, tx.StaleOrMissing(ctx, "item", 9, "SELECT nonsense + "+d.Placeholder, 1), "nonsense")
+	huge := strings.Repeat("n", 1<<20)
+	for _, id := range []int{1, 2, 3} {
+		for _, token := range []fencelock.Token{9, 10} {
+			err := tx.StaleOrMissing(ctx, huge, token, "SELECT fence_token FROM item WHERE id = "+d.Placeholder, id)
+			require.Less(t, len(err.Error()), 500, "row %d, token %d", id, token)
+		}
+	}
+	err := tx.StaleOrMissing(ctx, huge, 9, "SELECT nonsense + "+d.Placeholder, 1)
+	require.Less(t, len(err.Error()), 500)
+	require.ErrorContains(t, err, "nonsense")
 }
 
 func anExpiryNamesTheDroppedTable(t *testing.T, d Database) {
