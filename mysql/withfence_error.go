@@ -11,40 +11,39 @@ import (
 
 // The caller of WithFence may act on an error of its function, such as "no rows". So earlier
 // holders must stay fenced out: we undo the function alone, and commit the admissions.
+//
+// The function may have left a goroutine behind that still writes through its sql.Tx. So nothing may
+// come between our rollback and our commit. Later writes begin a new transaction, because autocommit
+// is off, and guardedTx.run rolls that back.
 
 // failed returns fnErr once the admissions are committed.
 func (g admitStep) failed(ctx context.Context, tx openTx, fnErr error) error {
 	if ctx.Err() != nil || serverRolledBack(ctx, tx.inTx, fnErr) {
 		return fnErr
 	}
-	err := g.undoFunction(ctx, tx.mark)
-	if err == nil {
-		_, err = tx.commit(fnErr)
+	if err := tx.conn.execAlone(ctx, g.keepAdmissionsSQL(tx.mark)); err != nil {
+		return g.admissionLost(ctx, fnErr, err)
 	}
-	if err == nil {
-		return fnErr
-	}
-	return g.admissionLost(ctx, fnErr, err)
+	return fnErr
 }
 
-// undoFunction leaves only the admissions in the transaction. A strict token has then not written.
-func (g admitStep) undoFunction(ctx context.Context, mark savepoint) error {
-	if err := mark.rollBackToAdmissions(ctx); err != nil || !g.strict() {
-		return err
-	}
-	for _, c := range g.claims {
-		v := values{key: sqlkit.KeyOf(g.options.Prefix + c.Name), token: c.Token}
-		if _, err := mark.tx.exec(ctx, g.tables.text(unwriteSQL, v)); err != nil {
-			return err
+// keepAdmissionsSQL returns the statements that commit only the admissions. A strict token has then
+// not written.
+func (g admitStep) keepAdmissionsSQL(mark savepoint) []string {
+	statements := mark.backToAdmissionsSQL()
+	if g.strict() {
+		for _, c := range g.claims {
+			v := values{key: sqlkit.KeyOf(g.options.Prefix + c.Name), token: c.Token}
+			statements = append(statements, g.tables.text(unwriteSQL, v))
 		}
 	}
-	return nil
+	return append(statements, commitSQL)
 }
 
 // admissionLost returns the error of the call if cause has kept failed from committing. It matches
 // fnErr only if that says nothing about the data.
 func (g admitStep) admissionLost(ctx context.Context, fnErr, cause error) error {
-	ended := ctx.Err() == nil && (number(cause) == errNoSavepoint || errors.Is(cause, sql.ErrTxDone))
+	ended := ctx.Err() == nil && (number(cause) == errNoSavepoint || errors.Is(cause, sql.ErrConnDone))
 	switch {
 	case ended && isAnswer(fnErr):
 		return fmt.Errorf("%w; the function has failed with %q, but what it has read may be out of date",

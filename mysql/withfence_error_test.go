@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -48,6 +49,32 @@ func TestAnErrorOfTheFunctionFencesTheFormerHolderOut(t *testing.T) {
 		}
 	}
 	require.Empty(t, written())
+}
+
+// A function may give up on a goroutine that still writes, for example after a timeout.
+func TestAWriteAfterTheErrorOfTheFunctionIsNotCommitted(t *testing.T) {
+	t.Parallel()
+	s, written := notes(t)
+	db := dial(t, s.DSN())
+	for token := range fencelock.Token(30) {
+		var writer sync.WaitGroup
+		err := mysql.WithFence(long(t), db, "n", token+2, func(tx *sql.Tx) error {
+			writing := make(chan struct{})
+			writer.Go(func() {
+				writeErr := note("undone")(tx)
+				close(writing)
+				for writeErr == nil {
+					writeErr = note("late")(tx)
+				}
+			})
+			<-writing
+			return sql.ErrNoRows
+		})
+		writer.Wait()
+		require.Same(t, sql.ErrNoRows, err)
+		require.Empty(t, written())
+		require.ErrorIs(t, mysql.WithFence(long(t), db, "n", token+1, nothing), fencelock.ErrStale)
+	}
 }
 
 func TestAStrictTokenMayStillWriteOnceAfterAnError(t *testing.T) {
