@@ -18,9 +18,6 @@ import (
 // The client that fn gets is new, so register your runtime hooks and interceptors on it. Do not
 // close it. Do not begin a transaction on it either, because that transaction's Rollback would do
 // nothing; return an error instead.
-//
-// In WithFence, pass the error of a look-up through ent.MaskNotFound. Otherwise the rollback also
-// discards the recorded token.
 func inEnt(fn func(*ent.Client) error) func(*sql.Tx) error {
 	return func(tx *sql.Tx) error {
 		driver := entsql.NewDriver(dialect.Postgres, entsql.Conn{ExecQuerier: tx})
