@@ -37,7 +37,7 @@ func (g admitStep) keepAdmissionsSQL(mark savepoint) []string {
 			statements = append(statements, g.tables.text(unwriteSQL, v))
 		}
 	}
-	return append(statements, commitSQL)
+	return append(statements, "COMMIT") // what sql.Tx would send, so every proxy knows it
 }
 
 // admissionLost returns the error of the call if cause has kept failed from committing. It matches
