@@ -5,7 +5,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"reflect"
 )
 
 // autocommitConnector turns autocommit on at each login. A pool asks only once for that setting. If
@@ -14,7 +13,7 @@ type autocommitConnector struct{ driver.Connector }
 
 // withAutocommit leaves a nil connector as it is, so that sqlkit.OpenOwnDBs refuses it.
 func withAutocommit(c driver.Connector) driver.Connector {
-	if v := reflect.ValueOf(c); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
+	if c == nil {
 		return c
 	}
 	return autocommitConnector{c}
