@@ -11,9 +11,9 @@ import (
 // In the workload cart, a job locks one or more articles, reads how many of each have been sold,
 // and writes each number back, raised by one. Jobs that overlap have no article in common.
 //
-// On Redis, our job reads the articles in one GetAll. With leases, it reads in one WithFence or
-// WithFences and writes in another, as the README's addItem does. For one article, we also measure
-// a token in the row.
+// On Redis, our job reads the articles in one round trip, and writes with DoAll or UpdateAll. With
+// leases, it reads in one WithFence or WithFences and writes in another, as the README's addItem
+// does. For one article, we also measure a token in the row.
 
 // shelfSize is the number of articles from which one job chooses.
 const shelfSize = 400
