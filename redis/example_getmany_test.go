@@ -16,7 +16,7 @@ import (
 // A guest books several seats, all or none. One round trip admits the tokens of all seats and reads
 // them, and one more writes them. The hash tag {hall} keeps all seats on one shard of a cluster.
 func ExampleTx_GetMany() {
-	client := goredis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
+	client := redis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
 	defer client.Close()
 	locker, lockerErr := redis.New(client)
 	fence, fenceErr := redis.NewFence(client)

@@ -16,7 +16,7 @@ import (
 // A service has a name for each order, and its jobs take seconds. Each of its processes runs this
 // loop in a goroutine, so the server keeps the records of about seven hours.
 func ExampleFence_Prune() {
-	client := goredis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
+	client := redis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
 	defer client.Close()
 	locker, lockerErr := redis.New(client)
 	fence, fenceErr := redis.NewFence(client, redis.Prunable())
