@@ -157,7 +157,10 @@ func TestNewClientLeavesAVanishedSentinel(t *testing.T) {
 				Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
 					switch {
 					case addr == first.Addr() && vanished.Load():
-						return nil, fail(ctx)
+						dialing, cancel := context.WithCancel(ctx)
+						defer cancel()
+						defer context.AfterFunc(t.Context(), cancel)() // or a failing test hangs in Close
+						return nil, fail(dialing)
 					case addr == second && !vanished.Load():
 						return nil, syscall.ECONNREFUSED // so that the client depends on the first
 					}
