@@ -46,7 +46,7 @@ func tlsDialer(servers ...*testserver.Redis) func(context.Context, string, strin
 func awaitTLSPorts(t *testing.T, node *goredis.Client) {
 	t.Helper()
 	testlock.Eventually(t, func() bool {
-		slots, err := node.ClusterSlots(t.Context()).Result()
+		slots, err := node.ClusterSlots(t.Context()).Result() //nolint:staticcheck // a cluster client asks so
 		return err == nil && !slices.ContainsFunc(slots, func(s goredis.ClusterSlot) bool {
 			return strings.HasSuffix(s.Nodes[0].Addr, ":0")
 		})
