@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -98,4 +99,23 @@ func parseStat(text string) (_ process, session int, ok bool) {
 		ignores: signalSet(number(sigignore)), handles: signalSet(number(sigcatch)),
 		zombie: fields[state-1] == "Z" && number(threads) <= 1, // the state is the main thread's
 	}, number(sid), true
+}
+
+// outputOf names the standard output of a process. The name of a pipe is as in inputPipes.
+func outputOf(pid int) string {
+	target, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/1", pid))
+	return target
+}
+
+// inputPipes names the pipes that a process has open for reading, as in "pipe:[4711]".
+func inputPipes(pid int) (pipes []string) {
+	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	for _, link := range links {
+		target, _ := os.Readlink(link)
+		info, err := os.Lstat(link) // the link's permissions are the descriptor's access mode
+		if err == nil && info.Mode()&unix.S_IRUSR != 0 && strings.HasPrefix(target, "pipe:") {
+			pipes = append(pipes, target)
+		}
+	}
+	return pipes
 }

@@ -22,3 +22,7 @@ func (t terminal) foregroundGroup() (int, error) { return unix.IoctlGetInt(int(t
 func setProcessName(string) {}
 
 func processesBelow(...int) (found []process, known bool) { return nil, false }
+
+func outputOf(int) string { return "" }
+
+func inputPipes(int) []string { return nil }

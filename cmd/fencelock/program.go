@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -138,7 +139,11 @@ func (p *program) beginLinger() {
 // terminateOrphans sends one TERM to members whose parent has ended, and reports whether there were
 // any. It leaves their children to them.
 func (p *program) terminateOrphans(members []process) bool {
-	orphans := p.nextOrphans(members)
+	due := slices.DeleteFunc(slices.Clone(members), func(q process) bool {
+		_, noted := p.handling[q.pid]
+		return noted || !q.isOrphan()
+	})
+	orphans := pids(withoutWriters(due, members))
 	for _, pid := range orphans {
 		p.handling[pid] = 0
 		p.expectRelay(pid, members)
@@ -147,23 +152,27 @@ func (p *program) terminateOrphans(members []process) bool {
 	return len(orphans) > 0
 }
 
-// nextOrphans returns the orphans that get TERM now. Those after the first one with children wait
-// for the next call. In "dump | upload.sh", the script can then end, and the uploader that it leaves
-// gets TERM before dump does. Otherwise it would see the end of its input, and commit half a dump.
-func (p *program) nextOrphans(members []process) (orphans []int) {
-	parents := map[int]bool{}
-	for _, q := range members {
-		parents[q.parent] = true
+// withoutWriters removes the orphans whose output another member still reads from a pipe. In
+// "dump | upload", the uploader would take the death of dump for the end of its input, and commit
+// half a dump. Two kinds of reader do not count, because they wait for the writer: one that ignores
+// TERM, and one below the writer, as after "exec > >(tee log)".
+func withoutWriters(orphans, members []process) []process {
+	if len(orphans) == 0 {
+		return nil
 	}
+	top := map[int]int{}          // for each member, the orphan that it is or is below
+	readers := map[string][]int{} // for each pipe, the top of each of its readers
 	for _, q := range members {
-		if _, noted := p.handling[q.pid]; q.isOrphan() && !noted {
-			orphans = append(orphans, q.pid)
-			if parents[q.pid] {
-				break
+		top[q.pid] = cmp.Or(top[q.parent], q.pid)
+		if !q.ignores.has(unix.SIGTERM) {
+			for _, pipe := range inputPipes(q.pid) {
+				readers[pipe] = append(readers[pipe], top[q.pid])
 			}
 		}
 	}
-	return orphans
+	return slices.DeleteFunc(orphans, func(q process) bool {
+		return slices.ContainsFunc(readers[outputOf(q.pid)], func(pid int) bool { return pid != q.pid })
+	})
 }
 
 // stop sends TERM to the whole job.

@@ -306,23 +306,42 @@ func TestTheChildOfAPipesReaderComesBeforeItsWriter(t *testing.T) {
 	require.Equal(t, []int{reader, child, writer}, order)
 }
 
-func TestTheWriterOfAPipeGetsTERMAfterTheChildOfItsReader(t *testing.T) {
+// A shell runs its trap only when its command has ended, so the uploader gets no signal.
+func TestTheWriterOfAPipeKeepsWritingWhileItsReaderSurvivesTERM(t *testing.T) {
 	t.Parallel()
-	guard := os.Getpid()
-	writer, reader := process{pid: -3, parent: guard}, process{pid: -2, parent: guard}
-	child, orphan := process{pid: -1, parent: reader.pid}, process{pid: -1, parent: guard}
-	had := map[int]int{reader.pid: 0}
-	for name, c := range map[string]struct {
-		members  []process
-		handling map[int]int
-		want     []int
-	}{
-		"at first":             {[]process{reader, child, writer}, nil, []int{reader.pid}},
-		"the reader has ended": {[]process{orphan, writer}, had, []int{orphan.pid, writer.pid}},
-		"the reader survives":  {[]process{reader, child, writer}, had, []int{writer.pid}},
+	const dump = `echo first; until [ -e "$GO_ON" ]; do sleep 0.05; done; echo last`
+	const upload = `trap : TERM; sh -c 'read line; echo ready; echo "committed $line $(cat)"'`
+	for name, pipeline := range map[string]string{
+		"directly":    `sh -c "$DUMP" | sh -c "$UPLOAD"`,
+		"through cat": `sh -c "$DUMP" | cat | sh -c "$UPLOAD"`,
 	} {
-		require.Equal(t, c.want, (&program{handling: c.handling}).nextOrphans(c.members), name)
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p, goOn := somewhere(t).withPlanner()
+			p.env = append(p.env, "DUMP="+dump, "UPLOAD="+upload)
+			c := p.job(pipeline)
+			require.Equal(t, "ready", c.line())
+			c.signal(unix.SIGTERM)
+			testlock.Eventually(t, func() bool {
+				return strings.Contains(c.err.String(), "the lock stays") || !p.status().Held
+			}, "it waits or has ended")
+			goOn()
+			_, stdout, _ := c.wait()
+			require.Equal(t, "committed first last\n", stdout)
+		})
 	}
+}
+
+func TestAScriptGetsTERMAlthoughItsOwnChildReadsItsOutput(t *testing.T) {
+	t.Parallel()
+	bash := testserver.Binary(t, "install bash", "bash")
+	c := somewhere(t).job(bash+` -c 'exec > >(cat); echo ready; sleep 3600; echo next'; echo next`,
+		"--linger", "1h")
+	require.Equal(t, "ready", c.line())
+	c.signal(unix.SIGTERM)
+	code, stdout, _ := c.wait()
+	require.Equal(t, 128+15, code)
+	require.Empty(t, stdout)
 }
 
 func TestATeeThatIgnoresTERMLogsTheShutdownAsTheHelpSays(t *testing.T) {
