@@ -46,7 +46,8 @@ func tlsDialer(servers ...*testserver.Redis) func(context.Context, string, strin
 func awaitTLSPorts(t *testing.T, node *goredis.Client) {
 	t.Helper()
 	testlock.Eventually(t, func() bool {
-		slots, err := node.ClusterSlots(t.Context()).Result() //nolint:staticcheck // a cluster client asks so
+		//lint:ignore SA1019 the cluster client of go-redis still sends this command
+		slots, err := node.ClusterSlots(t.Context()).Result() //nolint:staticcheck // as above
 		return err == nil && !slices.ContainsFunc(slots, func(s goredis.ClusterSlot) bool {
 			return strings.HasSuffix(s.Nodes[0].Addr, ":0")
 		})
