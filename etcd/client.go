@@ -18,6 +18,9 @@ import (
 // DialOptions set another one.
 //
 // Leave config.Context nil. If it ends, as on a signal, the Locker loses all its locks.
+//
+// If the client has a password, leave etcd's learners out of Endpoints. A learner refuses logins,
+// and can make you lose held locks.
 func NewClient(config clientv3.Config) (*clientv3.Client, error) {
 	config.DialKeepAliveTime = cmp.Or(config.DialKeepAliveTime, 10*time.Second) // gRPC's minimum
 	config.DialKeepAliveTimeout = cmp.Or(config.DialKeepAliveTimeout, 2*time.Second)

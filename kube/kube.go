@@ -31,7 +31,10 @@
 // can outlast its lease and free that of its successor. Break cannot name a client-go leader, which
 // has no token. A name that ends in a dot and 32 hex digits would be hashed, so it cannot be shared
 // with client-go. With client-go 0.26 or older, keep the TTL a second below the old pods'
-// LeaseDuration, because they ignore the Lease's duration. See [docs/kubernetes.md].
+// LeaseDuration, because they ignore the Lease's duration.
+//
+// Before such an update, add patch and watch to the Role of the old pods, and keep update until
+// they are gone. Old pods have no token, so their writes are not fenced. See [docs/kubernetes.md].
 //
 // [docs/kubernetes.md]: https://github.com/fencelock/fencelock/blob/main/docs/kubernetes.md
 package kube

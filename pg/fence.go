@@ -28,6 +28,9 @@ import (
 // Under REPEATABLE READ or SERIALIZABLE, Admit fails with SQLSTATE 40001 if it had to wait, or if the transaction has
 // already read old data. Then run the transaction again.
 //
+// With the default prefix, the record of the name "n" is the row of fencelock_fences with
+// key = sha256('fencelock/n').
+//
 // A Fence is not safe for concurrent use, because its transaction is not.
 //
 // [docs/postgres.md#idle-transactions]: https://github.com/fencelock/fencelock/blob/main/docs/postgres.md#idle-transactions
