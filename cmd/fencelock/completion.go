@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -54,22 +55,39 @@ func commandNames(app *cli.Command) []string {
 	return slices.Compact(names)
 }
 
-// configureCompletion replaces cli's script for bash, which passes the line to eval. With that
-// script, Tab runs each $(...) in the line, and after a # it runs the command itself.
+const aboutCompletion = `Load the script when your shell starts:
+
+   bash   source <(fencelock completion bash)
+   zsh    source <(fencelock completion zsh)
+   fish   fencelock completion fish > ~/.config/fish/completions/fencelock.fish`
+
+// configureCompletion keeps only cli's scripts for zsh and fish. Those for bash and PowerShell
+// evaluate the line, so Tab runs each $(...) in it. In bash, it also runs the command itself after
+// a #, and in PowerShell it empties the file after a >.
 func configureCompletion(c *cli.Command) {
-	c.Hidden, c.Usage = false, "print the completion script for bash, zsh, fish or pwsh"
-	others := c.Action
+	c.Hidden, c.Usage = false, "print the completion script for bash, zsh or fish"
+	c.Description = aboutCompletion
+	printScriptOfCLI := c.Action
 	c.Action = func(ctx context.Context, c *cli.Command) error {
-		if c.Args().First() != "bash" {
-			return others(ctx, c)
+		switch c.Args().First() {
+		case "bash":
+			return printBashCompletion(c.Root())
+		case "zsh", "fish":
+			return printScriptOfCLI(ctx, c)
+		default:
+			return errors.New("completion needs the name of a shell: bash, zsh or fish")
 		}
-		var cases strings.Builder
-		for _, command := range c.Root().Commands {
-			fmt.Fprintf(&cases, "\t%s) offered='%s' ;;\n", strings.Join(command.Names(), "|"), strings.Join(optionNames(command), " "))
-		}
-		_, err := fmt.Printf(bashCompletion, cases.String(), strings.Join(commandNames(c.Root()), " "))
-		return err
 	}
+}
+
+func printBashCompletion(app *cli.Command) error {
+	var cases strings.Builder
+	for _, c := range app.Commands {
+		fmt.Fprintf(&cases, "\t%s) offered='%s' ;;\n",
+			strings.Join(c.Names(), "|"), strings.Join(optionNames(c), " "))
+	}
+	_, err := fmt.Printf(bashCompletion, cases.String(), strings.Join(commandNames(app), " "))
+	return err
 }
 
 const bashCompletion = `_fencelock() {

@@ -179,6 +179,25 @@ func TestTabOffersCommandsAndOptionsOrLeavesTheWordToTheShell(t *testing.T) {
 	}
 }
 
+func TestOnlyScriptsThatDoNotEvaluateTheLineAreOffered(t *testing.T) {
+	t.Parallel()
+	for _, shell := range []string{"bash", "zsh", "fish"} {
+		code, script, stderr := fence(t, nil, "completion", shell).wait()
+		require.Zero(t, code, stderr)
+		require.Contains(t, script, "fencelock")
+		require.NotContains(t, script, "eval ", shell)
+	}
+	for _, line := range []string{"completion pwsh", "completion"} {
+		code, script, stderr := fence(t, nil, strings.Fields(line)...).wait()
+		require.Equal(t, exitUsage, code, line)
+		require.Empty(t, script, line)
+		require.Contains(t, stderr, "bash, zsh or fish", line)
+	}
+	_, help, _ := fence(t, nil, "completion", "--help").wait()
+	require.Contains(t, help, "fencelock completion zsh")
+	require.NotRegexp(t, "(?i)pwsh|powershell", help)
+}
+
 func TestBashCompletesOptionsAndPrograms(t *testing.T) {
 	t.Parallel()
 	bash := testserver.Binary(t, "install bash", "bash")
