@@ -33,7 +33,7 @@ func ExampleElection_Run() {
 	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	schedule := func(ctx context.Context, _ fencelock.Token) error {
+	dispatch := func(ctx context.Context, _ fencelock.Token) error {
 		fmt.Println("scheduling")
 		stop() // usually at the end of the program
 		<-ctx.Done()
@@ -42,7 +42,7 @@ func ExampleElection_Run() {
 
 	election := elect.New(locker, "scheduler")
 	err := election.Run(ctx, func(ctx context.Context, token fencelock.Token) error {
-		return schedule(ctx, token) // works until ctx ends, and sends the token with each write
+		return dispatch(ctx, token) // works until ctx ends, and sends the token with each write
 	})
 	if err != nil && ctx.Err() == nil {
 		log.Fatal(err) // this process has left the election

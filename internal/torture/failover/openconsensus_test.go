@@ -14,7 +14,7 @@ import (
 	"github.com/fencelock/fencelock/zk"
 )
 
-const etcdTTL = 30 * time.Second // with less, one member that hangs can cost the held locks
+const etcdTTL = 30 * time.Second // with less, held locks can be lost if one member hangs
 
 func openEtcd(members []string) (*etcd.Locker, *clientv3.Client, error) {
 	client, err := etcd.NewClient(clientv3.Config{Endpoints: members}) // all, such as etcd1:2379
