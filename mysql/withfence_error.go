@@ -21,10 +21,15 @@ func (g admitStep) failed(ctx context.Context, tx openTx, fnErr error) error {
 	if ctx.Err() != nil || serverRolledBack(ctx, tx.inTx, fnErr) {
 		return fnErr
 	}
-	if err := tx.conn.execAlone(ctx, g.keepAdmissionsSQL(tx.mark)); err != nil {
-		return g.admissionLost(ctx, fnErr, err)
+	err := tx.conn.execAlone(ctx, g.keepAdmissionsSQL(tx.mark))
+	if err == nil {
+		return fnErr
 	}
-	return fnErr
+	// Without a connection, only the sql.Tx knows whether the function has called its Commit.
+	if _, txErr := tx.exec(ctx, "DO 0"); errors.Is(txErr, sql.ErrTxDone) {
+		err = txErr
+	}
+	return g.admissionLost(ctx, fnErr, err)
 }
 
 // keepAdmissionsSQL returns the statements that commit only the admissions. A strict token has then
@@ -43,7 +48,7 @@ func (g admitStep) keepAdmissionsSQL(mark savepoint) []string {
 // admissionLost returns the error of the call if cause has kept failed from committing. It matches
 // fnErr only if that says nothing about the data.
 func (g admitStep) admissionLost(ctx context.Context, fnErr, cause error) error {
-	ended := ctx.Err() == nil && (number(cause) == errNoSavepoint || errors.Is(cause, sql.ErrConnDone))
+	ended := ctx.Err() == nil && (number(cause) == errNoSavepoint || errors.Is(cause, sql.ErrTxDone))
 	switch {
 	case ended && isAnswer(fnErr):
 		return fmt.Errorf("%w; the function has failed with %q, but what it has read may be out of date",

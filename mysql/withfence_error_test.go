@@ -160,6 +160,20 @@ func TestAnErrorAfterTheFunctionsOwnRollbackIsOnlyQuoted(t *testing.T) {
 	}
 }
 
+// With completion_type=RELEASE, the server closes the connection after a commit.
+func TestTheFunctionsOwnCommitIsReportedAlthoughTheConnectionHasEnded(t *testing.T) {
+	t.Parallel()
+	s, written := notes(t)
+	db := dial(t, s.DSN(), params("completion_type=2"))
+	err := mysql.WithFence(long(t), db, "n", 20, func(tx *sql.Tx) error {
+		require.NoError(t, note("committed")(tx))
+		require.NoError(t, tx.Commit())
+		return sql.ErrNoRows
+	})
+	require.Equal(t, []string{"committed"}, written())
+	require.ErrorIs(t, err, mysql.ErrTxEnded)
+}
+
 // The driver closes the connection, so the admission is lost. But a timeout says nothing about the
 // data, and callers test for it.
 func TestTheTimeoutOfAStatementOfTheFunctionStillMatches(t *testing.T) {
