@@ -23,6 +23,6 @@ func setProcessName(string) {}
 
 func processesBelow(...int) (found []process, known bool) { return nil, false }
 
-func outputOf(int) string { return "" }
+func outputPipe(int) string { return "" }
 
-func inputPipes(int) []string { return nil }
+func inputsOf(int) []string { return nil }

@@ -139,11 +139,15 @@ func (p *program) beginLinger() {
 // terminateOrphans sends one TERM to members whose parent has ended, and reports whether there were
 // any. It leaves their children to them.
 func (p *program) terminateOrphans(members []process) bool {
-	due := slices.DeleteFunc(slices.Clone(members), func(q process) bool {
+	all := slices.DeleteFunc(slices.Clone(members), func(q process) bool { return !q.isOrphan() })
+	due := slices.DeleteFunc(slices.Clone(all), func(q process) bool {
 		_, noted := p.handling[q.pid]
-		return noted || !q.isOrphan()
+		return noted
 	})
 	orphans := pids(withoutWriters(due, members))
+	if len(orphans) == 0 && len(due) == len(all) { // each waits for another: the pipes form a ring
+		orphans = pids(all)
+	}
 	for _, pid := range orphans {
 		p.handling[pid] = 0
 		p.expectRelay(pid, members)
@@ -156,23 +160,32 @@ func (p *program) terminateOrphans(members []process) bool {
 // "dump | upload", the uploader would take the death of dump for the end of its input, and commit
 // half a dump. Two kinds of reader do not count, because they wait for the writer: one that ignores
 // TERM, and one below the writer, as after "exec > >(tee log)".
-func withoutWriters(orphans, members []process) []process {
+//
+// Nor does one that dies of its TERM just before the writer gets its own. In "deploy | tee log", a
+// pause between the two would let SIGPIPE end deploy before it could clean up.
+func withoutWriters(orphans, members []process) (rest []process) {
 	if len(orphans) == 0 {
 		return nil
 	}
 	top := map[int]int{}          // for each member, the orphan that it is or is below
-	readers := map[string][]int{} // for each pipe, the top of each of its readers
+	readers := map[string][]int{} // of each input
 	for _, q := range members {
 		top[q.pid] = cmp.Or(top[q.parent], q.pid)
 		if !q.ignores.has(unix.SIGTERM) {
-			for _, pipe := range inputPipes(q.pid) {
-				readers[pipe] = append(readers[pipe], top[q.pid])
+			for _, input := range inputsOf(q.pid) {
+				readers[input] = append(readers[input], q.pid)
 			}
 		}
 	}
-	return slices.DeleteFunc(orphans, func(q process) bool {
-		return slices.ContainsFunc(readers[outputOf(q.pid)], func(pid int) bool { return pid != q.pid })
-	})
+	dies := map[int]bool{}
+	for _, q := range orphans {
+		counts := func(reader int) bool { return top[reader] != q.pid && !dies[reader] }
+		if !slices.ContainsFunc(readers[outputPipe(q.pid)], counts) {
+			rest = append(rest, q)
+			dies[q.pid] = !q.handles.has(unix.SIGTERM)
+		}
+	}
+	return rest
 }
 
 // stop sends TERM to the whole job.

@@ -314,11 +314,12 @@ func TestTheWriterOfAPipeKeepsWritingWhileItsReaderSurvivesTERM(t *testing.T) {
 	for name, pipeline := range map[string]string{
 		"directly":    `sh -c "$DUMP" | sh -c "$UPLOAD"`,
 		"through cat": `sh -c "$DUMP" | cat | sh -c "$UPLOAD"`,
+		"named pipe":  `mkfifo "$FIFO"; sh -c "$DUMP" >"$FIFO" & sh -c "$UPLOAD" <"$FIFO" & wait`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p, goOn := somewhere(t).withPlanner()
-			p.env = append(p.env, "DUMP="+dump, "UPLOAD="+upload)
+			p.env = append(p.env, "DUMP="+dump, "UPLOAD="+upload, "FIFO="+t.TempDir()+"/fifo")
 			c := p.job(pipeline)
 			require.Equal(t, "ready", c.line())
 			c.signal(unix.SIGTERM)
@@ -330,6 +331,31 @@ func TestTheWriterOfAPipeKeepsWritingWhileItsReaderSurvivesTERM(t *testing.T) {
 			require.Equal(t, "committed first last\n", stdout)
 		})
 	}
+}
+
+// Otherwise SIGPIPE would end a writer such as "deploy | tee log" before it has had its TERM.
+func TestAWriterGetsTERMRightAfterAReaderThatDiesOfIt(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).job(`sh -c 'echo $$; exec sleep 60' |
+		sh -c 'read writer; echo $writer; echo $$; exec cat'`)
+	writer, reader := process{pid: number(t, c.line())}, process{pid: number(t, c.line())}
+	due := func(members ...process) []process { return withoutWriters(slices.Clone(members), members) }
+	require.Equal(t, []process{reader, writer}, due(reader, writer))
+	require.Equal(t, []process{reader}, due(writer, reader), "after the pids have wrapped around")
+	reader.handles = 1 << (unix.SIGTERM - 1)
+	require.Equal(t, []process{reader}, due(reader, writer))
+}
+
+func TestCommandsThatReadFromEachOtherGetTERM(t *testing.T) {
+	t.Parallel()
+	bash := testserver.Binary(t, "install bash", "bash")
+	c := somewhere(t).job(`exec `+bash+` -c 'coproc { read; echo; exec cat; }
+		exec 5<&${COPROC[0]} 6>&${COPROC[1]} 7>&1
+		(echo; read; echo ready >&7; exec cat) <&5 >&6; echo next'`, "--linger", "1h")
+	require.Equal(t, "ready", c.line())
+	c.signal(unix.SIGTERM)
+	code, _, _ := c.wait()
+	require.Equal(t, 128+15, code)
 }
 
 func TestAScriptGetsTERMAlthoughItsOwnChildReadsItsOutput(t *testing.T) {
