@@ -9,7 +9,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/elect"
-	"github.com/fencelock/fencelock/internal/testargs"
+	"github.com/fencelock/fencelock/internal/test/testargs"
 	"github.com/fencelock/fencelock/mem"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	gozk "github.com/go-zookeeper/zk"
 
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/zk"
 )
 

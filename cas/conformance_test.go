@@ -11,7 +11,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
 	"github.com/fencelock/fencelock/internal/casrecord"
-	"github.com/fencelock/fencelock/internal/testcas"
+	"github.com/fencelock/fencelock/internal/test/testcas"
 	"github.com/fencelock/fencelock/locktest"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
 	"github.com/fencelock/fencelock/internal/backoff"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testshort"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testshort"
 )
 
 func TestMain(m *testing.M) {

@@ -11,7 +11,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
 	"github.com/fencelock/fencelock/elect"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 )
 
 // swallows makes a link lose all requests of the next second.

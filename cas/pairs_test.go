@@ -7,7 +7,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
-	"github.com/fencelock/fencelock/internal/testpairs"
+	"github.com/fencelock/fencelock/internal/test/testpairs"
 )
 
 // gated is a Store whose requests pass a Gate.

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/clientgolock"
-	"github.com/fencelock/fencelock/internal/testargs"
+	"github.com/fencelock/fencelock/internal/test/testargs"
 	"github.com/fencelock/fencelock/mem"
 )
 

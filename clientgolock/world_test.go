@@ -20,7 +20,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/clientgolock"
-	"github.com/fencelock/fencelock/internal/testshort"
+	"github.com/fencelock/fencelock/internal/test/testshort"
 	"github.com/fencelock/fencelock/mem"
 )
 

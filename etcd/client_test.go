@@ -16,11 +16,11 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/fencelock/fencelock/etcd"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
-// internal/torture/failover tests NewClient while a member hangs, and cmd/fencelock with TLS.
+// internal/test/torture/failover tests NewClient while a member hangs, and cmd/fencelock with TLS.
 
 func TestNewClientKeepsTheLoginAndTheDialer(t *testing.T) {
 	t.Parallel()

@@ -17,8 +17,8 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
 	"github.com/fencelock/fencelock/internal/lease"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // txnFaults fails the next transaction of a kind, once, before it reaches the server.

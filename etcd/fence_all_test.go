@@ -15,8 +15,8 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
-	"github.com/fencelock/fencelock/internal/testfence"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testfence"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 func TestTxnAll(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
-	"github.com/fencelock/fencelock/internal/testargs"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testargs"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // A pause of the process outlasts the lease that is to keep the key.

@@ -16,9 +16,9 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
 	"github.com/fencelock/fencelock/internal/lease"
-	"github.com/fencelock/fencelock/internal/testargs"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testargs"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // lateRequest has two processes that use one name. A transaction of the slow one gets stuck at a

@@ -9,8 +9,8 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
-	"github.com/fencelock/fencelock/internal/testpairs"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testpairs"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 func TestPairs(t *testing.T) {

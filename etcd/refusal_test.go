@@ -17,8 +17,8 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/elect"
 	"github.com/fencelock/fencelock/etcd"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // refusesToDelete answers each request to delete a key of name with refusal while refusing is true.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testargs"
+	"github.com/fencelock/fencelock/internal/test/testargs"
 )
 
 func TestArgumentsOfTheLockerMayBeReused(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
-	"github.com/fencelock/fencelock/internal/testcas"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testcas"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 )
 
 func TestJobWithMinHoldRunsEveryPeriod(t *testing.T) {

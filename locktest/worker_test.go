@@ -8,7 +8,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testshort"
+	"github.com/fencelock/fencelock/internal/test/testshort"
 	"github.com/fencelock/fencelock/mem"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/option"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 )
 
 // lockerThatTries returns a Locker whose attempts fail with the error of before, unless that is nil.

@@ -3,7 +3,7 @@ package mem
 import (
 	"testing"
 
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 )
 
 func TestADistantClientIsServedBesideABusyName(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 type member struct {

@@ -11,7 +11,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 )
 
 // restore loads a file of testdata, which has one document a line in canonical Extended JSON, as

@@ -11,7 +11,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/sqlkit"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/mysql"
 )
 

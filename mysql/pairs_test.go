@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testpairs"
+	"github.com/fencelock/fencelock/internal/test/testpairs"
 	"github.com/fencelock/fencelock/mysql"
 )
 

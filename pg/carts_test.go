@@ -3,7 +3,7 @@ package pg_test
 import (
 	"testing"
 
-	"github.com/fencelock/fencelock/internal/testpg"
+	"github.com/fencelock/fencelock/internal/test/testpg"
 )
 
 func TestCarts(t *testing.T) {

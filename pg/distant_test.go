@@ -5,8 +5,8 @@ import (
 
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/internal/testsql"
+	"github.com/fencelock/fencelock/internal/test/testserver"
+	"github.com/fencelock/fencelock/internal/test/testsql"
 	"github.com/fencelock/fencelock/pg"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testpg"
+	"github.com/fencelock/fencelock/internal/test/testpg"
 )
 
 func TestSilence(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testsql"
+	"github.com/fencelock/fencelock/internal/test/testsql"
 	"github.com/fencelock/fencelock/pg"
 )
 

@@ -8,7 +8,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// What NewClient fills in. internal/torture/failover tests these values while a host vanishes.
+// What NewClient fills in. internal/test/torture/failover tests these values while a host vanishes.
 const (
 	dialAttempts   = 1                // by default, a vanished host is dialled five times
 	maxIdleTime    = 12 * time.Second // 2/5 of the default TTL; idle connections can die silently

@@ -12,11 +12,11 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/redis"
 )
 
-// internal/torture/failover tests NewClient while a real host vanishes.
+// internal/test/torture/failover tests NewClient while a real host vanishes.
 
 func closing(t *testing.T, client goredis.UniversalClient) goredis.UniversalClient {
 	t.Helper()

@@ -3,8 +3,8 @@ package redis_test
 import (
 	"testing"
 
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 func TestADistantClientIsServedBesideABusyName(t *testing.T) {

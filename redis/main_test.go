@@ -10,7 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/redis"
 )

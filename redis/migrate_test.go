@@ -13,11 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/redis"
 )
 
-// Package internal/compat opens what format 1 really wrote, with all shapes of names. The tests in
+// Package internal/test/compat opens what format 1 really wrote, with all shapes of names. The tests in
 // this file write such keys themselves, to meet conflicts and faults.
 
 func oldFenceOf(name string) string { return "{" + name + "}:fencelock-fence:fencelock/" }

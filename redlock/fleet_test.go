@@ -3,7 +3,7 @@ package redlock
 import (
 	"testing"
 
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 )
 
 func TestFleet(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// Package internal/compat opens what format 1 really wrote. Here a node fails on the way.
+// Package internal/test/compat opens what format 1 really wrote. Here a node fails on the way.
 func TestMigrateNeedsEveryNodeAndCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	e := start(t, 3)

@@ -16,8 +16,8 @@ import (
 	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/redisnode"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // waitInQueue starts an Acquire that sends its lock to got, and returns when so many wait at all nodes.

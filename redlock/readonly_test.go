@@ -6,8 +6,8 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // The other nodes make a majority, so a search for the node's new primary would only delay the lock.

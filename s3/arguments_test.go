@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testargs"
+	"github.com/fencelock/fencelock/internal/test/testargs"
 	"github.com/fencelock/fencelock/s3"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
-	"github.com/fencelock/fencelock/internal/testcas"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testcas"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/s3"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testfence"
+	"github.com/fencelock/fencelock/internal/test/testfence"
 	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/s3"
 )

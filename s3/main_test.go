@@ -23,10 +23,10 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
-	"github.com/fencelock/fencelock/internal/testcas"
-	"github.com/fencelock/fencelock/internal/testfence"
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testcas"
+	"github.com/fencelock/fencelock/internal/test/testfence"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/locktest"
 	"github.com/fencelock/fencelock/s3"
 )

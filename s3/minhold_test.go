@@ -6,7 +6,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/cas"
-	"github.com/fencelock/fencelock/internal/testcas"
+	"github.com/fencelock/fencelock/internal/test/testcas"
 )
 
 func TestJobWithMinHoldRunsEveryPeriod(t *testing.T) {

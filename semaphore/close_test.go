@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/mem"
 )
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/mysql"
 	"github.com/fencelock/fencelock/pg"
 	"github.com/fencelock/fencelock/pg/pgsql"

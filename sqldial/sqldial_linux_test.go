@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock/internal/testserver"
-	"github.com/fencelock/fencelock/internal/testshort"
+	"github.com/fencelock/fencelock/internal/test/testserver"
+	"github.com/fencelock/fencelock/internal/test/testshort"
 	"github.com/fencelock/fencelock/sqldial"
 )
 

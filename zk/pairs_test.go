@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testpairs"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testpairs"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/zk"
 )
 

@@ -19,8 +19,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // A route forwards connections to a server. Unlike a testserver.Proxy, it can drop TCP's own

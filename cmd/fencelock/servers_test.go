@@ -11,7 +11,7 @@ import (
 	sqldriver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // servers starts servers of each kind and returns their URL. ZooKeeper has TestZooKeeper.

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/fencelock/fencelock/internal/testlock"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // console is a shell with its own pseudo-terminal, as a user has it.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/recipetest"
-	"github.com/fencelock/fencelock/internal/testlock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/mem"
 )
 

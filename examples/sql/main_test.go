@@ -5,7 +5,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 // GORM cannot stop the goroutine of its cache for PrepareStmt.

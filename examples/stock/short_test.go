@@ -3,7 +3,7 @@ package stock
 import (
 	"testing"
 
-	"github.com/fencelock/fencelock/internal/testshort"
+	"github.com/fencelock/fencelock/internal/test/testshort"
 )
 
 func TestMain(m *testing.M) {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/testargs"
+	"github.com/fencelock/fencelock/internal/test/testargs"
 )
 
 // keyKeeper keeps its keys, as a request does that outlives a cancelled call.

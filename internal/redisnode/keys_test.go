@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 var oddNames = []string{

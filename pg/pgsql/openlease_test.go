@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
-	"github.com/fencelock/fencelock/internal/testpg"
+	"github.com/fencelock/fencelock/internal/test/testpg"
 	"github.com/fencelock/fencelock/pg"
 	"github.com/fencelock/fencelock/pg/pgsql"
 )

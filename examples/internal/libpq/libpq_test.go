@@ -8,7 +8,7 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/fencelock/fencelock/internal/testpg"
+	"github.com/fencelock/fencelock/internal/test/testpg"
 	"github.com/fencelock/fencelock/locktest"
 )
 

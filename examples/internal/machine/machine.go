@@ -1,8 +1,8 @@
 // Package machine starts servers from the machine's own programs for a command, as
-// internal/testserver does for a test.
+// internal/test/testserver does for a test.
 package machine
 
-import "github.com/fencelock/fencelock/internal/testserver"
+import "github.com/fencelock/fencelock/internal/test/testserver"
 
 // Postgres returns the URL of a PostgreSQL that runs until stop is called.
 func Postgres() (url string, stop func() error, err error) {

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/fencelock/fencelock/internal/testshort"
+	"github.com/fencelock/fencelock/internal/test/testshort"
 )
 
 var programs struct {

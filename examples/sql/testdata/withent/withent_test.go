@@ -15,7 +15,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/recipetest"
 	"github.com/fencelock/fencelock/examples/sql/testdata/withent/ent"
-	"github.com/fencelock/fencelock/internal/testserver"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
