@@ -1,6 +1,6 @@
 /*
-The fencing token of ../../redlock: one lock at N nodes (acquire.lua), and attempts to
-take it (ballot.go). ../../redlock/DESIGN.md says what it shows and what not.
+The fencing token of ../../../redlock: one lock at N nodes (acquire.lua), and attempts to
+take it (ballot.go). ../../../redlock/DESIGN.md says what it shows and what not.
 
 What the code decides from clocks and answers, and what a network does, the model
 leaves to chance, so that it can do all that the code can, and more:

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 const module = "github.com/fencelock/fencelock"
@@ -231,6 +233,28 @@ func TestDependenciesOfTheCommand(t *testing.T) {
 		}
 		if _, modules := dependencies(t, packages, p.ImportPath); slices.Contains(modules, "github.com/urfave/cli/v3") {
 			t.Errorf("%s imports the command-line library", p.ImportPath)
+		}
+	}
+}
+
+// The support of our tests starts servers, and brings dependencies that no user should get.
+func TestNoPublishedPackageImportsTheSupportOfTheTests(t *testing.T) {
+	enterRoot(t)
+	published, err := exec.Command("scripts/published").Output()
+	require.NoError(t, err)
+	require.NotEmpty(t, published)
+	isSupport := func(path string) bool {
+		return strings.HasPrefix(path, module) && strings.Contains(path, "/internal/test/")
+	}
+	for dir := range strings.FieldsSeq(string(published)) {
+		const format = `{{.ImportPath}} {{join .Imports " "}}`
+		out, err := exec.Command("go", "-C", dir, "list", "-e", "-f", format, "./...").Output()
+		require.NoError(t, err, dir)
+		for line := range strings.Lines(string(out)) {
+			paths := strings.Fields(line)
+			if i := slices.IndexFunc(paths, isSupport); i > 0 {
+				t.Errorf("%s must not import %s", paths[0], paths[i])
+			}
 		}
 	}
 }
