@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"runtime"
@@ -84,7 +85,8 @@ func runGuard(args []string) int {
 // awaitLeftovers returns when the rest of the job has ended. fencelock sets the limit: once we have
 // named the leftovers, it sends stopAll when the time of --linger is over.
 func (g *guard) awaitLeftovers() {
-	began, poll := time.Now(), fastPoll
+	var began time.Time // after the first signals, however long the first look has taken
+	poll := fastPoll
 	for g.handleEvents(minPoll); !g.givesUp(); g.handleEvents(minPoll) {
 		if g.children == nil && g.mayLeaveDaemons { // the usual case needs no look at all processes
 			return
@@ -97,6 +99,7 @@ func (g *guard) awaitLeftovers() {
 		if g.interrupted && !g.stopped && g.terminateOrphans(left) {
 			pause = fastPoll // more of them may be due
 		}
+		began = cmp.Or(began, time.Now())
 		inGrace := g.stopped && !g.killed
 		if poll == fastPoll && !inGrace && time.Since(began) >= quietWait {
 			_, _ = unix.Write(g.socket, []byte(waitsFor+nameOrphans(left)))

@@ -101,28 +101,17 @@ func parseStat(text string) (_ process, session int, ok bool) {
 	}, number(sid), true
 }
 
-// outputPipe names the standard output of a process if that is a pipe, and otherwise returns "". The
-// name is a path, or has the form "pipe:[4711]".
-func outputPipe(pid int) string {
-	link := fmt.Sprintf("/proc/%d/fd/1", pid)
-	target, _ := os.Readlink(link)
-	var file unix.Statx_t // stat(2) would hang on a file whose NFS server is down
-	_ = unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file)
-	if strings.HasPrefix(target, "pipe:") || file.Mode&unix.S_IFMT == unix.S_IFIFO {
-		return target
-	}
-	return ""
-}
-
-// inputsOf names what a process has open only for reading, in the form of outputPipe.
-func inputsOf(pid int) (inputs []string) {
+// pipesOf returns the pipes of a process. A name is a path, or has the form "pipe:[4711]".
+func pipesOf(pid int) (ends []pipeEnd) {
 	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 	for _, link := range links {
-		target, _ := os.Readlink(link)
+		var file unix.Statx_t // stat(2) would hang on a file whose NFS server is down
+		_ = unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file)
+		name, _ := os.Readlink(link)
 		info, err := os.Lstat(link) // the link's permissions are the descriptor's access mode
-		if err == nil && target != "" && info.Mode()&(unix.S_IRUSR|unix.S_IWUSR) == unix.S_IRUSR {
-			inputs = append(inputs, target)
+		if err == nil && (strings.HasPrefix(name, "pipe:") || file.Mode&unix.S_IFMT == unix.S_IFIFO) {
+			ends = append(ends, pipeEnd{name, info.Mode()&unix.S_IWUSR != 0, filepath.Base(link) == "1"})
 		}
 	}
-	return inputs
+	return ends
 }

@@ -23,6 +23,4 @@ func setProcessName(string) {}
 
 func processesBelow(...int) (found []process, known bool) { return nil, false }
 
-func outputPipe(int) string { return "" }
-
-func inputsOf(int) []string { return nil }
+func pipesOf(int) []pipeEnd { return nil }

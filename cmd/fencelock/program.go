@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -137,55 +136,29 @@ func (p *program) beginLinger() {
 }
 
 // terminateOrphans sends one TERM to members whose parent has ended, and reports whether there were
-// any. It leaves their children to them.
+// any. It leaves their children to them, except those that read their output; see pipework.
 func (p *program) terminateOrphans(members []process) bool {
-	all := slices.DeleteFunc(slices.Clone(members), func(q process) bool { return !q.isOrphan() })
-	due := slices.DeleteFunc(slices.Clone(all), func(q process) bool {
-		_, noted := p.handling[q.pid]
-		return noted
+	noted := func(q process) bool {
+		_, ok := p.handling[q.pid]
+		return ok
+	}
+	orphans := slices.DeleteFunc(slices.Clone(members), func(q process) bool {
+		return !q.isOrphan() || noted(q)
 	})
-	orphans := pids(withoutWriters(due, members))
-	if len(orphans) == 0 && len(due) == len(all) { // each waits for another: the pipes form a ring
-		orphans = pids(all)
-	}
-	for _, pid := range orphans {
-		p.handling[pid] = 0
-		p.expectRelay(pid, members)
-		terminate(pid)
-	}
-	return len(orphans) > 0
-}
-
-// withoutWriters removes the orphans whose output another member still reads from a pipe. In
-// "dump | upload", the uploader would take the death of dump for the end of its input, and commit
-// half a dump. Two kinds of reader do not count, because they wait for the writer: one that ignores
-// TERM, and one below the writer, as after "exec > >(tee log)".
-//
-// Nor does one that dies of its TERM just before the writer gets its own. In "deploy | tee log", a
-// pause between the two would let SIGPIPE end deploy before it could clean up.
-func withoutWriters(orphans, members []process) (rest []process) {
 	if len(orphans) == 0 {
-		return nil
+		return false
 	}
-	top := map[int]int{}          // for each member, the orphan that it is or is below
-	readers := map[string][]int{} // of each input
-	for _, q := range members {
-		top[q.pid] = cmp.Or(top[q.parent], q.pid)
-		if !q.ignores.has(unix.SIGTERM) {
-			for _, input := range inputsOf(q.pid) {
-				readers[input] = append(readers[input], q.pid)
-			}
-		}
+	pipes := newPipework(members)
+	due := pipes.withoutWriters(slices.DeleteFunc(pipes.withReadingChildren(orphans), noted))
+	if len(due) == 0 && !slices.ContainsFunc(members, noted) { // the pipes form a ring
+		due = orphans
 	}
-	dies := map[int]bool{}
-	for _, q := range orphans {
-		counts := func(reader int) bool { return top[reader] != q.pid && !dies[reader] }
-		if !slices.ContainsFunc(readers[outputPipe(q.pid)], counts) {
-			rest = append(rest, q)
-			dies[q.pid] = !q.handles.has(unix.SIGTERM)
-		}
+	for _, q := range due {
+		p.handling[q.pid] = 0
+		p.expectRelay(q.pid, members)
+		terminate(q.pid)
 	}
-	return rest
+	return len(due) > 0
 }
 
 // stop sends TERM to the whole job.

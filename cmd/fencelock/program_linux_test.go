@@ -339,7 +339,7 @@ func TestAWriterGetsTERMRightAfterAReaderThatDiesOfIt(t *testing.T) {
 	c := somewhere(t).job(`sh -c 'echo $$; exec sleep 60' |
 		sh -c 'read writer; echo $writer; echo $$; exec cat'`)
 	writer, reader := process{pid: number(t, c.line())}, process{pid: number(t, c.line())}
-	due := func(members ...process) []process { return withoutWriters(slices.Clone(members), members) }
+	due := func(members ...process) []process { return newPipework(members).withoutWriters(members) }
 	require.Equal(t, []process{reader, writer}, due(reader, writer))
 	require.Equal(t, []process{reader}, due(writer, reader), "after the pids have wrapped around")
 	reader.handles = 1 << (unix.SIGTERM - 1)
@@ -356,6 +356,30 @@ func TestCommandsThatReadFromEachOtherGetTERM(t *testing.T) {
 	c.signal(unix.SIGTERM)
 	code, _, _ := c.wait()
 	require.Equal(t, 128+15, code)
+}
+
+// In "dump > >(upload)", the reader is a child of its writer, and so no orphan.
+func TestAReaderGetsTERMBeforeTheParentThatWritesToIt(t *testing.T) {
+	t.Parallel()
+	bash := testserver.Binary(t, "install bash", "bash")
+	const dump = `sh -c 'echo; exec sleep 60'`
+	const upload = `sh -c 'read line; echo ready; read line; echo committed'`
+	for name, script := range map[string]string{
+		"its output":       dump + ` > >(` + upload + `)`,
+		"it handles TERM":  `sh -c 'trap exit TERM; echo; ` + idle + `' > >(` + upload + `)`,
+		"a further output": dump + ` | tee >(` + upload + ` >&3) >/dev/null`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := somewhere(t)
+			p.env = append(slices.Clone(p.env), "SCRIPT=exec 3>&1; "+script+"; echo next")
+			c := p.job(`exec ` + bash + ` -c "$SCRIPT"`)
+			require.Equal(t, "ready", c.line())
+			c.signal(unix.SIGTERM)
+			_, stdout, _ := c.wait()
+			require.Empty(t, stdout)
+		})
+	}
 }
 
 func TestAScriptGetsTERMAlthoughItsOwnChildReadsItsOutput(t *testing.T) {
