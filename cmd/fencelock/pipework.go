@@ -20,8 +20,8 @@ type pipeEnd struct {
 }
 
 // newPipework leaves out a reader that ignores TERM, because that one waits for its writer. Of a
-// process that handles TERM, only the standard output counts. Its other pipes can lead to helpers
-// that it needs to shut down.
+// process that survives TERM, only the standard output counts. Its other pipes can lead to helpers
+// that it needs to shut down. No process waits for its parent, which may be waiting for it.
 func newPipework(members []process) pipework {
 	ends := map[int][]pipeEnd{}
 	readers := map[string][]process{}
@@ -37,24 +37,26 @@ func newPipework(members []process) pipework {
 	for _, q := range members {
 		for _, end := range ends[q.pid] {
 			bothEnds := slices.Contains(ends[q.pid], pipeEnd{name: end.name}) // as for make's jobserver
-			if end.writes && !bothEnds && (end.stdout || !q.handles.has(unix.SIGTERM)) {
+			if end.writes && !bothEnds && (end.stdout || q.diesOfTERM()) {
 				w[q.pid] = append(w[q.pid], readers[end.name]...)
 			}
 		}
+		w[q.pid] = slices.DeleteFunc(w[q.pid], func(r process) bool { return r.pid == q.parent })
 	}
 	return w
 }
 
 // withReadingChildren puts before each process those of its children that read its output, as in
-// "dump > >(upload)".
+// "dump > >(upload)", and likewise for those children.
 func (w pipework) withReadingChildren(parents []process) (all []process) {
 	for _, q := range parents {
+		var children []process
 		for _, reader := range w[q.pid] {
-			if reader.parent == q.pid && !slices.Contains(all, reader) {
-				all = append(all, reader)
+			if reader.parent == q.pid && !slices.Contains(children, reader) {
+				children = append(children, reader)
 			}
 		}
-		all = append(all, q)
+		all = append(append(all, w.withReadingChildren(children)...), q)
 	}
 	return all
 }
@@ -67,8 +69,10 @@ func (w pipework) withoutWriters(candidates []process) (due []process) {
 	for _, q := range candidates {
 		if !slices.ContainsFunc(w[q.pid], func(reader process) bool { return !dies[reader.pid] }) {
 			due = append(due, q)
-			dies[q.pid] = !q.handles.has(unix.SIGTERM)
+			dies[q.pid] = q.diesOfTERM()
 		}
 	}
 	return due
 }
+
+func (q process) diesOfTERM() bool { return !(q.handles | q.ignores).has(unix.SIGTERM) }

@@ -364,20 +364,48 @@ func TestAReaderGetsTERMBeforeTheParentThatWritesToIt(t *testing.T) {
 	bash := testserver.Binary(t, "install bash", "bash")
 	const dump = `sh -c 'echo; exec sleep 60'`
 	const upload = `sh -c 'read line; echo ready; read line; echo committed'`
+	const asker = `(coproc { exec ` + upload + ` 4>&1 >&3; }; echo >&${COPROC[1]}; wait)`
 	for name, script := range map[string]string{
 		"its output":       dump + ` > >(` + upload + `)`,
 		"it handles TERM":  `sh -c 'trap exit TERM; echo; ` + idle + `' > >(` + upload + `)`,
 		"a further output": dump + ` | tee >(` + upload + ` >&3) >/dev/null`,
+		"a grandchild":     dump + ` > >(exec cat > >(` + upload + `))`,
+		"it can answer":    asker,
+		"before a tee":     asker + ` | (trap '' TERM; exec tee)`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := somewhere(t)
 			p.env = append(slices.Clone(p.env), "SCRIPT=exec 3>&1; "+script+"; echo next")
-			c := p.job(`exec ` + bash + ` -c "$SCRIPT"`)
+			c := p.job(`exec `+bash+` -c "$SCRIPT"`, "--linger", "10s")
 			require.Equal(t, "ready", c.line())
 			c.signal(unix.SIGTERM)
-			_, stdout, _ := c.wait()
+			code, stdout, _ := c.wait()
 			require.Empty(t, stdout)
+			require.Equal(t, 128+15, code)
+		})
+	}
+}
+
+func TestAProcessThatSurvivesTERMKeepsTheHelperThatItWritesTo(t *testing.T) {
+	t.Parallel()
+	bash := testserver.Binary(t, "install bash", "bash")
+	for name, action := range map[string]string{"handled": ":", "ignored": "''"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p, goOn := somewhere(t).withPlanner()
+			p.env = append(p.env, `SCRIPT=exec 3> >(exec cat); trap `+action+` TERM; echo ready >&3
+				until [ -e "$GO_ON" ]; do sleep 0.05; done; echo "the helper lives" >&3
+				exec 3>&-; wait $!`)
+			c := p.job(bash + ` -c "$SCRIPT"; echo next`)
+			require.Equal(t, "ready", c.line())
+			c.signal(unix.SIGTERM)
+			testlock.Eventually(t, func() bool {
+				return strings.Contains(c.err.String(), "the lock stays")
+			}, "it waits")
+			goOn()
+			_, stdout, _ := c.wait()
+			require.Equal(t, "the helper lives\n", stdout)
 		})
 	}
 }
