@@ -155,7 +155,9 @@ func (p *program) terminateOrphans(members []process) bool {
 	}
 	for _, q := range due {
 		p.handling[q.pid] = 0
-		p.expectRelay(q.pid, members)
+		if q.isOrphan() || !q.diesOfTERM() { // childEnded does not learn how the others end
+			p.expectRelay(q.pid, members)
+		}
 		terminate(q.pid)
 	}
 	return len(due) > 0

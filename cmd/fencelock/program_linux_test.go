@@ -370,6 +370,7 @@ func TestAReaderGetsTERMBeforeTheParentThatWritesToIt(t *testing.T) {
 		"it handles TERM":  `sh -c 'trap exit TERM; echo; ` + idle + `' > >(` + upload + `)`,
 		"a further output": dump + ` | tee >(` + upload + ` >&3) >/dev/null`,
 		"a grandchild":     dump + ` > >(exec cat > >(` + upload + `))`,
+		"a pipeline":       dump + ` > >(sh -c 'trap exit TERM; echo ready; ` + idle + `' | cat)`,
 		"it can answer":    asker,
 		"before a tee":     asker + ` | (trap '' TERM; exec tee)`,
 	} {
