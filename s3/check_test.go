@@ -168,6 +168,10 @@ func (b bucket) withPolicy(statements ...string) *awss3.Client {
 		if writes(req, "checks/missing-") {
 			return refuse(req, http.StatusNotFound, "NoSuchKey")
 		}
+		// MinIO closes a connection after a 412 without saying so. After a race, the pool would be
+		// full of those, and our client's short backoff could use up its attempts on them.
+		req = req.Clone(req.Context())
+		req.Close = true
 		return server.RoundTrip(req)
 	})
 	return awss3.New(client.Options(), func(o *awss3.Options) { o.Credentials = aws.AnonymousCredentials{} })
