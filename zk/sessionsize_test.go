@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -28,7 +29,10 @@ func TestTheLockThatWouldBeTooManyIsRefused(t *testing.T) {
 	for i := range locksThatFit(prefix) + 1 {
 		names = append(names, fmt.Sprintf("%03d", i))
 	}
-	err := fencelock.WithLocks(long(t), l, names, func(context.Context, []fencelock.Token) error { return nil })
+	// On a busy machine, hundreds of grants can outlast the limit that is meant for one.
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	err := fencelock.WithLocks(ctx, l, names, func(context.Context, []fencelock.Token) error { return nil })
 	require.ErrorContains(t, err, "too many locks")
 
 	var last fencelock.Lock
