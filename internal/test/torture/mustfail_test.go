@@ -112,12 +112,12 @@ var sabotages = []sabotage{
 
 var noFloor = []edit{{"redis/tokens.lua", "if passed then", "if true then"}}
 
-// droppedDeadlock makes mysql look for the counter with an UPDATE first, so that callers with new names
+// droppedDeadlock makes TxLock look for the counter with an UPDATE first, so that callers with new names
 // deadlock in the gaps that it locks, and then lose the error.
 var droppedDeadlock = []edit{{
-	"mysql/counter.go", "	res, err := r.exec(ctx, t.text(issueSQL, v))\n	if err != nil {\n		return lease.Grant{}, err\n",
-	"	_, _ = r.exec(ctx, t.text(\"UPDATE $locks SET token = token WHERE lock_key = $key\", v))\n" +
-		"	res, err := r.exec(ctx, t.text(issueSQL, v))\n	if err != nil {\n		return lease.Grant{}, nil\n",
+	"mysql/txlock.go", "	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
+	"	_, _ = l.exec(ctx, \"UPDATE $locks SET token = token WHERE lock_key = $key\")\n" +
+		"	token, err := l.issue(ctx, issueIfCurrentSQL)\n	if err != nil {\n		return 0, nil\n	}\n",
 }}
 
 // race is how this test was built, so that most of it need not be built anew.
