@@ -42,6 +42,7 @@ func execOnDriver(ctx context.Context, conn driver.Conn, text string) error {
 	if err != nil {
 		return err
 	}
-	_, err = stmt.Exec(nil) //nolint:staticcheck // the only method that every driver has
+	//lint:ignore SA1019 the only method that every driver has
+	_, err = stmt.Exec(nil) //nolint:staticcheck // see above
 	return errors.Join(err, stmt.Close())
 }
