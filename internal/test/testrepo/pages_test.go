@@ -161,9 +161,10 @@ var exceptions = map[string]struct {
 }{
 	"go -C examples run ./coupon": {flags: "-d 3s"},
 
-	"go -C bench run . -svg ../docs/performance.svg -rounds 5 -d 700ms":   {flags: "-svg /dev/null -rounds 1 -d 100ms"},
-	"go -C bench run . -goals -only service-fsync -rounds 7 -d 700ms":     {flags: "-rounds 1 -d 100ms"},
-	"go -C bench run . -goals -only spread -who pg,mysql -rounds 3 -d 1s": {flags: "-rounds 1 -d 100ms -who GET_LOCK"},
+	"go -C bench run . -svg ../docs/performance.svg -rounds 5 -d 700ms":      {flags: "-svg /dev/null -rounds 1 -d 100ms"},
+	"go -C bench run . -goals -only service,cart -who redis -rounds 5 -d 1s": {flags: "-rounds 1 -d 100ms"},
+	"go -C bench run . -goals -only service-fsync -rounds 7 -d 700ms":        {flags: "-rounds 1 -d 100ms"},
+	"go -C bench run . -goals -only spread -who pg,mysql -rounds 3 -d 1s":    {flags: "-rounds 1 -d 100ms -who GET_LOCK"},
 
 	"go -C bench run . -only busy -rounds 5 -d 2s": {flags: "-rounds 1 -d 500ms"},
 
