@@ -117,7 +117,7 @@ var noFloor = []edit{{"redis/tokens.lua", "if passed then", "if true then"}}
 var droppedDeadlock = []edit{{
 	"mysql/txlock.go", "	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
 	"	_, _ = l.exec(ctx, \"UPDATE $locks SET token = token WHERE lock_key = $key\")\n" +
-		"	token, err := l.issue(ctx, issueIfCurrentSQL)\n	if err != nil {\n		return 0, nil\n	}\n",
+		"	token, err := l.issue(ctx, issueIfCurrentSQL)\n	if err != nil && number(err) != errNoVariable {\n		return 0, nil\n	}\n",
 }}
 
 // race is how this test was built, so that most of it need not be built anew.
