@@ -114,11 +114,14 @@ var noFloor = []edit{{"redis/tokens.lua", "if passed then", "if true then"}}
 
 // droppedDeadlock makes TxLock look for the counter with an UPDATE first, so that callers with new names
 // deadlock in the gaps that it locks, and then lose the error.
-var droppedDeadlock = []edit{{
-	"mysql/txlock.go", "	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
-	"	_, _ = l.exec(ctx, \"UPDATE $locks SET token = token WHERE lock_key = $key\")\n" +
-		"	token, err := l.issue(ctx, issueIfCurrentSQL)\n	if err != nil && number(err) != errNoVariable {\n		return 0, nil\n	}\n",
-}}
+var droppedDeadlock = []edit{
+	{
+		"mysql/txlock.go", "	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
+		"	_, _ = l.exec(ctx, \"UPDATE $locks SET token = token WHERE lock_key = $key\")\n" +
+			"	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
+	},
+	{"mysql/txlock.go", "	if err != nil || token != 0 {\n		return token, err\n", "	if err != nil || token != 0 {\n		return token, nil\n"},
+}
 
 // race is how this test was built, so that most of it need not be built anew.
 func race() string {
