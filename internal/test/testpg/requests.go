@@ -184,7 +184,15 @@ func (c Client) anIdleTransactionIsReportedAsSuch(t *testing.T, db *testserver.P
 			require.NotErrorIs(t, err, pg.ErrCommitUnknown, what)
 		}
 		errOwn := errors.New("the function's own error")
-		err := c.open(t, url)(t.Context(), "x", 1, func(q Query) error { _ = outstay(q); return errOwn }, pg.IdleTimeout(idle))
+		var returned time.Time
+		fail := func(q Query) error { _ = outstay(q); returned = time.Now(); return errOwn }
+		err := c.open(t, url)(t.Context(), "x", 1, fail, pg.IdleTimeout(idle))
+		if !errors.Is(err, errOwn) && time.Since(returned) >= idle {
+			// In a stall, the server also ends the transaction that admits the token again.
+			require.ErrorContains(t, err, errOwn.Error())
+			require.ErrorContains(t, err, "IdleTimeout")
+			return
+		}
 		require.Same(t, errOwn, err)
 	})
 
