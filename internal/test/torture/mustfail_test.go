@@ -91,7 +91,7 @@ var sabotages = []sabotage{
 		[]edit{{"internal/zksession/dialer.go", "		s.end(fmt.Errorf(\"%w: it has expired\", ErrEnded))\n		return s.Err()\n", "		return nil\n"}},
 	},
 	{"TxLock drops a deadlock on a new name", "./mysql", "TestNoUpdateIsLostOnNewNames/TxLock", droppedDeadlock},
-	{"TxLock drops the error of a statement", "./mysql", "TestFailEachStatement/TxLock", droppedDeadlock},
+	{"TxLock drops the error of a statement", "./mysql", "TestFailEachStatement/TxLock", []edit{droppedError}},
 	{
 		"tokens after a crash ignore the bound", "./pg", "TestTokensRiseThroughCrashesAlthoughTheClockGoesBack",
 		[]edit{{"pg/token.go", "SELECT true, b.bound, b.bound FROM (", "SELECT true, 0, b.bound FROM ("}},
@@ -112,6 +112,12 @@ var sabotages = []sabotage{
 
 var noFloor = []edit{{"redis/tokens.lua", "if passed then", "if true then"}}
 
+// droppedError makes TxLock lose the error of the statement that issues the token.
+var droppedError = edit{
+	"mysql/txlock.go", "	if err != nil || token != 0 {\n		return token, err\n",
+	"	if err != nil || token != 0 {\n		return token, nil\n",
+}
+
 // droppedDeadlock makes TxLock look for the counter with an UPDATE first, so that callers with new names
 // deadlock in the gaps that it locks, and then lose the error.
 var droppedDeadlock = []edit{
@@ -120,7 +126,7 @@ var droppedDeadlock = []edit{
 		"	_, _ = l.exec(ctx, \"UPDATE $locks SET token = token WHERE lock_key = $key\")\n" +
 			"	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
 	},
-	{"mysql/txlock.go", "	if err != nil || token != 0 {\n		return token, err\n", "	if err != nil || token != 0 {\n		return token, nil\n"},
+	droppedError,
 }
 
 // race is how this test was built, so that most of it need not be built anew.
