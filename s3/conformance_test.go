@@ -18,10 +18,9 @@ import (
 	"github.com/fencelock/fencelock/s3"
 )
 
-func TestConformance(t *testing.T) {
-	t.Parallel()
-	conform(t, fakeBucket(t))
-}
+// It does not run in parallel. With the race detector, the SDK and the server in this process need
+// so much processor time that other tests would make the suite miss its deadlines.
+func TestConformance(t *testing.T) { conform(t, fakeBucket(t)) }
 
 // It does not run in parallel, because this server needs all processors to keep up with the suite.
 func TestConformanceOnSeaweedFS(t *testing.T) { conform(t, seaweedBucket(t)) }
