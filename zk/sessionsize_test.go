@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/zk"
@@ -46,6 +48,34 @@ func TestTheLockThatWouldBeTooManyIsRefused(t *testing.T) {
 	require.NotErrorIs(t, err, fencelock.ErrHeld)
 	release(t, last)
 	acquire(t, l, "new")
+}
+
+// The paths of these locks together exceed the limit for one request.
+func TestLocksWithALongPrefixAreRenewed(t *testing.T) {
+	t.Parallel()
+	const count = 100
+	var renewals atomic.Int32
+	var failure atomic.Pointer[error]
+	observe := fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+		if e.Kind != fencelock.EventRenew {
+			return
+		}
+		if e.Err != nil {
+			failure.Store(&e.Err)
+		}
+		renewals.Add(1)
+	})
+	prefix := fencelock.Prefix(testserver.Prefix(t) + longPrefix)
+	l := open(t, one(testserver.SharedZooKeeper(t)), prefix, observe)
+	var locks []fencelock.Lock
+	for i := range count {
+		locks = append(locks, acquire(t, l, fmt.Sprintf("%03d", i)))
+	}
+	lease.RenewNow(locks...)
+	eventually(t, func() bool { return renewals.Load() >= count }, "each lock is renewed")
+	if err := failure.Load(); err != nil {
+		require.NoError(t, *err)
+	}
 }
 
 // The server writes the paths of all nodes of a session into one record when the session ends. If
