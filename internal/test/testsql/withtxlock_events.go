@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 func (t txTest) reportsEvents() {
@@ -47,8 +49,16 @@ func (t txTest) reportsEvents() {
 	require.True(t, last.Abandoned)
 
 	require.ErrorContains(t, t.call(nothing, fencelock.Observe(nil)), "Observe(nil)")
-	broken := fencelock.Observe(func(context.Context, fencelock.Event) { panic("bug") })
-	require.Panics(t, func() { _ = t.call(increment, broken) })
-	require.NoError(t, t.call(increment, fencelock.Wait(0)), "the observer's panic has freed the lock")
+	distant, proxy := t.poolBehindProxy()
+	broken := fencelock.Observe(func(context.Context, fencelock.Event) {
+		proxy.Delay(testserver.ToServer, 200*time.Millisecond, 0) // the call must wait for its rollback
+		panic("bug")
+	})
+	began, wait := time.Now(), fencelock.Wait(0)
+	require.Panics(t, func() { _ = distant.WithTxLock(t.ctx(), t.name, increment, broken) })
+	if time.Since(began) >= time.Second { // in a stall, the call gives its rollback up
+		wait = fencelock.Wait(time.Minute)
+	}
+	require.NoError(t, t.call(increment, wait), "the observer's panic has freed the lock")
 	t.requireCount(1)
 }
