@@ -6,8 +6,8 @@ import (
 	"github.com/fencelock/fencelock/internal/zksession"
 )
 
-// checkBreakSize refuses the transaction of breakShared if a session cannot send it. It checks the
-// queue, and deletes the shared token and the nodes of the readers.
+// checkBreakSize refuses the transaction of breakShared if a session cannot send it. That
+// transaction checks the queue, and deletes the shared token and the nodes of the readers.
 func checkBreakSize(queue string, readers []string) error {
 	const (
 		frame     = 4 + 8 + 9 // the request's length, its header, and the header that ends the list
@@ -23,5 +23,5 @@ func checkBreakSize(queue string, readers []string) error {
 	}
 	fit := len(readers) * zksession.MaxRequest / size
 	return fmt.Errorf("zk: the shared lock was not broken, because %d readers hold or await it, and "+
-		"one request can end only about %d; stop some of their processes, and try again", len(readers), fit)
+		"one request can end only about %d; close some of their Lockers, and try again", len(readers), fit)
 }
