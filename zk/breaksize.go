@@ -21,7 +21,8 @@ func checkBreakSize(queue string, readers []string) error {
 	if size <= zksession.MaxRequest {
 		return nil
 	}
-	fit := len(readers) * zksession.MaxRequest / size
+	fit := int64(len(readers)) * zksession.MaxRequest / int64(size)
 	return fmt.Errorf("zk: the shared lock was not broken, because %d readers hold or await it, and "+
-		"one request can end only about %d; close some of their Lockers, and try again", len(readers), fit)
+		"one request can end only about %d; let some of them release it, or stop their processes and "+
+		"wait until their sessions have expired, and try again", len(readers), fit)
 }
