@@ -23,6 +23,9 @@ const (
 	// keyWait is how long the guard waits for its own copy of a Ctrl-C that may have ended the program.
 	keyWait = 200 * time.Millisecond
 
+	// holdWait is how long the guard keeps pipes open for a program that survives a signal.
+	holdWait = time.Second
+
 	// No event tells us when a process becomes a daemon, so the guard polls the table of processes.
 	// It does so less often once it has named the leftovers, and at most every minPoll.
 	minPoll, fastPoll, slowPoll = 10 * time.Millisecond, 50 * time.Millisecond, time.Second
@@ -73,6 +76,7 @@ func runGuard(args []string) int {
 
 	for !g.hasEnded && !g.givesUp() {
 		g.handleEvent(nil)
+		g.awaitEndWhileHoldingPipes()
 	}
 	if terminal.exists() {
 		g.handleEvents(keyWait)
@@ -80,6 +84,17 @@ func runGuard(args []string) int {
 	g.beginLinger()
 	g.awaitLeftovers()
 	return exitCode(g.status)
+}
+
+// awaitEndWhileHoldingPipes gives a program that has had a signal the time holdWait to end. One that
+// keeps running may rely on SIGPIPE, so we let go of its pipes then.
+func (g *guard) awaitEndWhileHoldingPipes() {
+	for end := time.Now().Add(holdWait); len(g.held) > 0 && !g.hasEnded; {
+		g.handleEvent(time.After(time.Until(end)))
+		if !g.hasEnded && time.Now().After(end) {
+			g.held.close()
+		}
+	}
 }
 
 // awaitLeftovers returns when the rest of the job has ended. fencelock sets the limit: once we have

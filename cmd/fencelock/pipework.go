@@ -11,11 +11,18 @@ import (
 // pipework says who reads the output of each member of a job. A reader must get TERM before its
 // writer. In "dump | upload", the uploader would otherwise take the death of dump for the end of its
 // input, and commit half a dump.
-type pipework map[int][]process
+type pipework struct {
+	readers map[int][]process // by the pid of their writer
+
+	// branches are the pipes whose writer also feeds a reader through another pipe. No order is
+	// enough for them. In "dump | tee >(upload) | sum", the end of sum would kill tee with SIGPIPE,
+	// and so end the input of upload. The same holds for a dump that writes its progress to a logger.
+	branches map[string]pipeEnd
+}
 
 // pipeEnd is a pipe that a process has open, either for reading or for writing.
 type pipeEnd struct {
-	name           string
+	name, link     string // the link is its descriptor in /proc
 	writes, stdout bool
 }
 
@@ -26,24 +33,41 @@ func newPipework(members []process) pipework {
 	ends := map[int][]pipeEnd{}
 	readers := map[string][]process{}
 	for _, q := range members {
-		ends[q.pid] = pipesOf(q.pid)
+		// One look can miss a pipe that a shell is just moving to another descriptor, as for ">&2".
+		ends[q.pid] = append(pipesOf(q.pid), pipesOf(q.pid)...)
 		for _, end := range ends[q.pid] {
 			if !end.writes && !q.ignores.has(unix.SIGTERM) {
 				readers[end.name] = append(readers[end.name], q)
 			}
 		}
 	}
-	w := pipework{}
+	w := pipework{readers: map[int][]process{}, branches: map[string]pipeEnd{}}
 	for _, q := range members {
-		for _, end := range ends[q.pid] {
-			bothEnds := slices.Contains(ends[q.pid], pipeEnd{name: end.name}) // as for make's jobserver
-			if end.writes && !bothEnds && (end.stdout || q.diesOfTERM()) {
-				w[q.pid] = append(w[q.pid], readers[end.name]...)
-			}
-		}
-		w[q.pid] = slices.DeleteFunc(w[q.pid], func(r process) bool { return r.pid == q.parent })
+		w.addWriter(q, outputs(ends[q.pid]), readers)
 	}
 	return w
+}
+
+// outputs returns the pipes that a process only writes to. That leaves out make's jobserver.
+func outputs(ends []pipeEnd) []pipeEnd {
+	return slices.DeleteFunc(slices.Clone(ends), func(end pipeEnd) bool {
+		return slices.ContainsFunc(ends, func(e pipeEnd) bool { return e.name == end.name && !e.writes })
+	})
+}
+
+func (w pipework) addWriter(q process, outputs []pipeEnd, readers map[string][]process) {
+	isParent := func(r process) bool { return r.pid == q.parent }
+	for _, end := range outputs {
+		fed := slices.DeleteFunc(slices.Clone(readers[end.name]), isParent)
+		if end.stdout || q.diesOfTERM() {
+			w.readers[q.pid] = append(w.readers[q.pid], fed...)
+		}
+		for _, other := range outputs {
+			if len(fed) > 0 && other.name != end.name {
+				w.branches[other.name] = other
+			}
+		}
+	}
 }
 
 // withReadingChildren puts before each process those of its children that read its output, as in
@@ -51,7 +75,7 @@ func newPipework(members []process) pipework {
 func (w pipework) withReadingChildren(parents []process) (all []process) {
 	for _, q := range parents {
 		var children []process
-		for _, reader := range w[q.pid] {
+		for _, reader := range w.readers[q.pid] {
 			if reader.parent == q.pid && !slices.Contains(children, reader) {
 				children = append(children, reader)
 			}
@@ -67,7 +91,7 @@ func (w pipework) withReadingChildren(parents []process) (all []process) {
 func (w pipework) withoutWriters(candidates []process) (due []process) {
 	dies := map[int]bool{}
 	for _, q := range candidates {
-		if !slices.ContainsFunc(w[q.pid], func(reader process) bool { return !dies[reader.pid] }) {
+		if !slices.ContainsFunc(w.readers[q.pid], func(r process) bool { return !dies[r.pid] }) {
 			due = append(due, q)
 			dies[q.pid] = q.diesOfTERM()
 		}

@@ -44,9 +44,9 @@ func descendants(except ...int) []int {
 	return pids(table)
 }
 
-func terminate(pids ...int) {
-	send(pids, unix.SIGTERM)
-	send(pids, unix.SIGCONT) // a stopped process gets the first signal only now
+func terminate(pid int) {
+	_ = unix.Kill(pid, unix.SIGTERM)
+	_ = unix.Kill(pid, unix.SIGCONT) // a stopped process gets the first signal only now
 }
 
 // send sends a signal to processes and reports whether it has reached any of them.
@@ -60,7 +60,7 @@ func send(pids []int, s syscall.Signal) (reached bool) {
 // killUntilGone repeats KILL, because a process can start others at the same moment. It gives up
 // after ten seconds: what is left then hangs inside the kernel and ends when it leaves it.
 func killUntilGone(all func() []int) {
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end) && send(all(), syscall.SIGKILL); {
+	for end := time.Now().Add(10 * time.Second); time.Now().Before(end) && sendTogether(all(), syscall.SIGKILL); {
 		time.Sleep(20 * time.Millisecond)
 	}
 }

@@ -110,7 +110,7 @@ func pipesOf(pid int) (ends []pipeEnd) {
 		name, _ := os.Readlink(link)
 		info, err := os.Lstat(link) // the link's permissions are the descriptor's access mode
 		if err == nil && (strings.HasPrefix(name, "pipe:") || file.Mode&unix.S_IFMT == unix.S_IFIFO) {
-			ends = append(ends, pipeEnd{name, info.Mode()&unix.S_IWUSR != 0, filepath.Base(link) == "1"})
+			ends = append(ends, pipeEnd{name, link, info.Mode()&unix.S_IWUSR != 0, filepath.Base(link) == "1"})
 		}
 	}
 	return ends

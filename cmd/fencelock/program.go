@@ -33,6 +33,8 @@ type program struct {
 	handling map[int]int
 
 	doomed []int // the members at the time of stop, which cannot become daemons any more
+
+	held heldPipes // the branches of the job's pipework, from a signal until their readers have ended
 }
 
 func startProgram(argv []string, ownGroup bool) (*program, error) {
@@ -42,14 +44,16 @@ func startProgram(argv []string, ownGroup bool) (*program, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &program{pid: pid, ownGroup: ownGroup, handling: map[int]int{}}, nil
+	return &program{pid: pid, ownGroup: ownGroup, handling: map[int]int{}, held: heldPipes{}}, nil
 }
 
 // signal passes on a signal that was sent to fencelock alone. It spares the program's children,
 // which the program may need to shut down, as Terraform needs its providers.
 func (p *program) signal(s unix.Signal) {
 	if p.interrupt(s) && !p.hasEnded {
-		p.expectRelay(p.pid, p.members())
+		members := p.members()
+		p.expectRelay(p.pid, members)
+		p.held.preventSIGPIPE(newPipework(members).branches) // as for out=$(./backup.sh 2>&1)
 	}
 	if !p.hasEnded {
 		_ = unix.Kill(p.pid, s)
@@ -78,7 +82,7 @@ func (p *program) signalGroup(s unix.Signal) {
 	switch {
 	case group == own: // the kernel has delivered it
 	case p.hasEnded:
-		send(pids(inGroup), s)
+		sendTogether(pids(inGroup), s)
 	default:
 		_ = unix.Kill(-group, s)
 	}
@@ -133,6 +137,9 @@ func (p *program) beginLinger() {
 	p.lingers = true
 	p.interrupted = p.interrupted || p.status.Signaled()
 	p.mayLeaveDaemons = !p.interrupted && !p.stopped
+	if !p.interrupted || p.stopped { // terminateOrphans will not run
+		p.held.close()
+	}
 }
 
 // terminateOrphans sends one TERM to members whose parent has ended, and reports whether there were
@@ -145,14 +152,19 @@ func (p *program) terminateOrphans(members []process) bool {
 	orphans := slices.DeleteFunc(slices.Clone(members), func(q process) bool {
 		return !q.isOrphan() || noted(q)
 	})
-	if len(orphans) == 0 {
+	if len(orphans) == 0 && len(p.held) == 0 {
 		return false
 	}
 	pipes := newPipework(members)
+	p.held.closeExcept(pipes.branches)
 	due := pipes.withoutWriters(slices.DeleteFunc(pipes.withReadingChildren(orphans), noted))
 	if len(due) == 0 && !slices.ContainsFunc(members, noted) { // the pipes form a ring
 		due = orphans
 	}
+	if len(due) == 0 {
+		return false
+	}
+	p.held.preventSIGPIPE(pipes.branches)
 	for _, q := range due {
 		p.handling[q.pid] = 0
 		if q.isOrphan() || !q.diesOfTERM() { // childEnded does not learn how the others end
@@ -160,13 +172,15 @@ func (p *program) terminateOrphans(members []process) bool {
 		}
 		terminate(q.pid)
 	}
-	return len(due) > 0
+	return true
 }
 
 // stop sends TERM to the whole job.
 func (p *program) stop() {
 	p.stopped, p.doomed = true, pids(p.members())
-	terminate(p.doomed...)
+	sendTogether(p.doomed, unix.SIGTERM)
+	send(p.doomed, unix.SIGCONT)
+	p.held.close()
 }
 
 // members returns the running processes of the job.

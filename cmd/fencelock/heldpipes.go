@@ -1,0 +1,57 @@
+//go:build unix
+
+package main
+
+import (
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// heldPipes are pipes of the job that this process keeps open, so that the end of one process does
+// not reach the next as SIGPIPE or EOF. We never read or write them. The values are descriptors.
+type heldPipes map[string]int
+
+// open opens the pipe anew, with the access mode given. That fails if its process has ended, or
+// belongs to another user.
+func (h heldPipes) open(end pipeEnd, mode int) {
+	if _, held := h[end.name]; held {
+		return
+	}
+	if fd, err := unix.Open(end.link, mode|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0); err == nil {
+		h[end.name] = fd
+	}
+}
+
+// preventSIGPIPE makes writers to these pipes block, instead of die, once their readers have ended.
+func (h heldPipes) preventSIGPIPE(ends map[string]pipeEnd) {
+	for _, end := range ends {
+		h.open(end, unix.O_RDONLY)
+	}
+}
+
+func (h heldPipes) closeExcept(keep map[string]pipeEnd) {
+	for name, fd := range h {
+		if _, kept := keep[name]; !kept {
+			_ = unix.Close(fd)
+			delete(h, name)
+		}
+	}
+}
+
+func (h heldPipes) close() { h.closeExcept(nil) }
+
+// sendTogether is send, but no process gets EOF or SIGPIPE from another before it has had the signal
+// itself. Named pipes are left out, because opening one can hang on NFS, and the lock may be lost.
+func sendTogether(pids []int, s unix.Signal) (reached bool) {
+	held := heldPipes{}
+	defer held.close()
+	for _, pid := range pids {
+		for _, end := range pipesOf(pid) {
+			if strings.HasPrefix(end.name, "pipe:") {
+				held.open(end, unix.O_RDWR)
+			}
+		}
+	}
+	return send(pids, s)
+}
