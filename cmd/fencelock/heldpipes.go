@@ -3,6 +3,9 @@
 package main
 
 import (
+	"fmt"
+	"math"
+	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -15,12 +18,18 @@ type heldPipes map[string]int
 // open opens the pipe anew, with the access mode given. That fails if its process has ended, or
 // belongs to another user.
 func (h heldPipes) open(end pipeEnd, mode int) {
-	if _, held := h[end.name]; held {
+	if _, held := h[end.name]; held || h.isFull() {
 		return
 	}
 	if fd, err := unix.Open(end.link, mode|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0); err == nil {
 		h[end.name] = fd
 	}
+}
+
+// isFull leaves us most of our descriptors. Without one, we could not read the table of processes.
+func (h heldPipes) isFull() bool {
+	var limit unix.Rlimit
+	return unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil || len(h) >= int(min(limit.Cur/4, math.MaxInt32))
 }
 
 // preventSIGPIPE makes writers to these pipes block, instead of die, once their readers have ended.
@@ -41,15 +50,17 @@ func (h heldPipes) closeExcept(keep map[string]pipeEnd) {
 
 func (h heldPipes) close() { h.closeExcept(nil) }
 
-// sendTogether is send, but no process gets EOF or SIGPIPE from another before it has had the signal
-// itself. Named pipes are left out, because opening one can hang on NFS, and the lock may be lost.
+// sendTogether is send, but no process of a pipeline gets EOF or SIGPIPE before it has had the
+// signal itself. The lock may be lost, so this must be quick. It looks only at the standard input
+// and output, and leaves out named pipes, because opening one can hang on NFS.
 func sendTogether(pids []int, s unix.Signal) (reached bool) {
 	held := heldPipes{}
 	defer held.close()
 	for _, pid := range pids {
-		for _, end := range pipesOf(pid) {
-			if strings.HasPrefix(end.name, "pipe:") {
-				held.open(end, unix.O_RDWR)
+		for _, fd := range []int{unix.Stdin, unix.Stdout} {
+			link := fmt.Sprintf("/proc/%d/fd/%d", pid, fd)
+			if name, _ := os.Readlink(link); strings.HasPrefix(name, "pipe:") {
+				held.open(pipeEnd{name: name, link: link}, unix.O_RDWR)
 			}
 		}
 	}

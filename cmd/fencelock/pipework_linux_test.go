@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
@@ -122,4 +123,17 @@ func TestNoReaderSeesItsWriterEndWhenTheWholeJobIsStopped(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A guard without a free descriptor could not read the table of processes, and would see no job.
+func TestMorePipesThanDescriptorsLeaveNoProcessBehind(t *testing.T) {
+	t.Parallel()
+	prlimit := testserver.Binary(t, "install util-linux", "prlimit")
+	c := somewhere(t).under([]string{prlimit, "--nofile=64:64"}, `exec 3>&1
+		{ for i in $(seq 100); do sleep 60 | cat & done; echo $! >&3; wait; } 2>&1 | cat; echo next`)
+	pid := number(t, c.line())
+	c.signal(unix.SIGTERM)
+	testlock.Eventually(t, func() bool { return !running(c.cmd.Process.Pid) }, "fencelock has ended")
+	require.False(t, running(pid))
+	c.wait()
 }

@@ -105,9 +105,12 @@ func parseStat(text string) (_ process, session int, ok bool) {
 func pipesOf(pid int) (ends []pipeEnd) {
 	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 	for _, link := range links {
+		name, _ := os.Readlink(link)
+		if strings.HasPrefix(name, "socket:") { // a server can have thousands
+			continue
+		}
 		var file unix.Statx_t // stat(2) would hang on a file whose NFS server is down
 		_ = unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file)
-		name, _ := os.Readlink(link)
 		info, err := os.Lstat(link) // the link's permissions are the descriptor's access mode
 		if err == nil && (strings.HasPrefix(name, "pipe:") || file.Mode&unix.S_IFMT == unix.S_IFIFO) {
 			ends = append(ends, pipeEnd{name, link, info.Mode()&unix.S_IWUSR != 0, filepath.Base(link) == "1"})
