@@ -26,7 +26,8 @@ func (h heldPipes) open(end pipeEnd, mode int) {
 	}
 }
 
-// isFull leaves us most of our descriptors. Without one, we could not read the table of processes.
+// isFull reports whether h has a quarter of our descriptors. Further pipes stay unprotected, because
+// without a free descriptor we could not read the table of processes, and would release the lock.
 func (h heldPipes) isFull() bool {
 	var limit unix.Rlimit
 	return unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil || len(h) >= int(min(limit.Cur/4, math.MaxInt32))
