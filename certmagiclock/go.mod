@@ -6,7 +6,7 @@ replace github.com/fencelock/fencelock => ..
 
 require (
 	github.com/caddyserver/certmagic v0.25.4
-	github.com/fencelock/fencelock v0.0.0-20270105180304-e24b5f749004
+	github.com/fencelock/fencelock v0.0.0-20270105220603-5f21a938e64f
 	github.com/redis/go-redis/v9 v9.20.1
 	github.com/stretchr/testify v1.11.1
 	go.uber.org/zap v1.27.1

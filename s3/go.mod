@@ -8,7 +8,7 @@ require (
 	github.com/aws/aws-sdk-go-v2 v1.51.1
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.2
 	github.com/aws/smithy-go v1.31.2
-	github.com/fencelock/fencelock v0.0.0-20270105180304-e24b5f749004
+	github.com/fencelock/fencelock v0.0.0-20270105220603-5f21a938e64f
 	github.com/johannesboyne/gofakes3 v1.4.0
 	github.com/stretchr/testify v1.11.1
 )
