@@ -155,7 +155,7 @@ func checkQuota(s survey) checkup.Answer {
 	var largest int64
 	known := len(s.answers) > 0
 	for _, a := range s.answers {
-		size, quota := a.status.DbSize, quotaOf(a.status)
+		size, quota := a.status.DbSize, a.status.DbSizeQuota // negative if none, 0 if not told
 		switch {
 		case a.raises(pb.AlarmType_NOSPACE):
 			return checkup.Answer{} // the finding alarms says so

@@ -13,9 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/protoadapt"
 )
 
 // surveyTimeout is how long an endpoint may take to answer.
@@ -93,8 +90,8 @@ func ask(ctx context.Context, client *clientv3.Client, endpoint string) (a answe
 		a.err = ctx.Err()
 	}
 	a.endpoint = endpoint
-	if at := strings.LastIndexByte(endpoint, '@'); at >= 0 {
-		a.endpoint = endpoint[at+1:]
+	if _, host, hasUser := strings.CutLast(endpoint, "@"); hasUser {
+		a.endpoint = host
 		if a.err != nil && !hadNoEffect(a.err) { // gRPC quotes the address
 			a.err = errors.New("no answer; pass the user in clientv3.Config, not in the endpoint")
 		}
@@ -115,22 +112,4 @@ func dialAndAsk(ctx context.Context, client *clientv3.Client, endpoint string) (
 	list, err := pb.NewClusterClient(conn).MemberList(ctx, new(pb.MemberListRequest))
 	a.members, a.err = list.GetMembers(), cmp.Or(a.err, rpctypes.Error(err))
 	return a
-}
-
-// quotaOf returns the quota of a member in bytes. It is negative if there is none, and 0 if the
-// member does not tell it. The API of 3.5 has no name for this field of 3.6, but keeps its bytes.
-func quotaOf(status *pb.StatusResponse) int64 {
-	const dbSizeQuota protowire.Number = 12
-	fields, _ := proto.Marshal(protoadapt.MessageV2Of(status))
-	for {
-		number, kind, length := protowire.ConsumeField(fields)
-		if length < 0 { // the end
-			return 0
-		}
-		if number == dbSizeQuota && kind == protowire.VarintType {
-			quota, _ := protowire.ConsumeVarint(fields[protowire.SizeTag(number):])
-			return int64(quota)
-		}
-		fields = fields[length:]
-	}
 }

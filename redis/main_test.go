@@ -7,7 +7,6 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
-	"go.uber.org/goleak"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
@@ -29,15 +28,7 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
 	}
-	// Before 9.24, Close of a client from NewFailoverClusterClient leaves its subscription at the
-	// sentinel open. These goroutines serve it; package redis starts none of their kind.
-	const client = "github.com/redis/go-redis/v9"
-	testserver.Main(m,
-		goleak.IgnoreAnyFunction(client+".(*sentinelFailover).listen"),
-		goleak.IgnoreAnyFunction(client+".(*channel).initMsgChan.func1"),
-		goleak.IgnoreAnyFunction(client+".(*channel).initHealthCheck.func1"),
-		goleak.IgnoreAnyFunction(client+"/internal/pool.(*ConnPool).tryDial"),
-	)
+	testserver.Main(m)
 }
 
 // dial returns a patient client that ends with the test.

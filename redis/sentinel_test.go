@@ -26,12 +26,7 @@ func TestReadersSeeAWriterWhoseClientReadsFromReplicas(t *testing.T) {
 	client := goredis.NewFailoverClusterClient(&goredis.FailoverOptions{
 		MasterName: "main", SentinelAddrs: []string{sentinel}, RouteRandomly: true, ReadTimeout: patience,
 	})
-	t.Cleanup(func() {
-		// The oldest go-redis closes its connection to the sentinel only after a question has failed.
-		require.NoError(t, asker.Remove(long(t), "main").Err())
-		_, _ = client.Options().ClusterSlots(long(t))
-		_ = client.Close()
-	})
+	t.Cleanup(func() { _ = client.Close() })
 	readers := open(t, dial(t, pair.Primary.Addr()))
 	for range 10 { // the client chooses at random for each subscription
 		reader := acquire(t, readers, "n", fencelock.Shared())

@@ -67,20 +67,18 @@ const aboutCompletion = `Load the script when your shell starts:
 func configureCompletion(c *cli.Command) {
 	c.Hidden, c.Usage = false, "print the completion script for bash, zsh or fish"
 	c.Description = aboutCompletion
-	printScriptOfCLI := c.Action
-	c.Action = func(ctx context.Context, c *cli.Command) error {
-		switch c.Args().First() {
-		case "bash":
-			return printBashCompletion(c.Root())
-		case "zsh", "fish":
-			return printScriptOfCLI(ctx, c)
-		default:
-			return errors.New("completion needs the name of a shell: bash, zsh or fish")
-		}
+	c.Commands = []*cli.Command{
+		{Name: "bash", Usage: "Output bash completion script", Action: printBashCompletion},
+		c.Command("zsh"),
+		c.Command("fish"),
+	}
+	c.Action = func(context.Context, *cli.Command) error {
+		return errors.New("completion needs the name of a shell: bash, zsh or fish")
 	}
 }
 
-func printBashCompletion(app *cli.Command) error {
+func printBashCompletion(_ context.Context, bash *cli.Command) error {
+	app := bash.Root()
 	var cases strings.Builder
 	for _, c := range app.Commands {
 		fmt.Fprintf(&cases, "\t%s) offered='%s' ;;\n",

@@ -52,7 +52,7 @@ func openEtcd(a address, opts []fencelock.Option) (backend, error) {
 	return with(l, err, func() { _ = client.Close() })
 }
 
-// isLearner matches the refusal's text, because etcd 3.6 has renamed its value in rpctypes.
+// isLearner matches the refusal's text, because its code differs between etcd 3.5 and 3.6.
 func isLearner(member string, encryption *tls.Config) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -63,7 +63,7 @@ func isLearner(member string, encryption *tls.Config) bool {
 		defer func() { _ = client.Close() }()
 		_, err = pb.NewClusterClient(client.ActiveConnection()).MemberList(ctx, new(pb.MemberListRequest))
 	}
-	return err != nil && rpctypes.ErrorDesc(err) == "etcdserver: rpc not supported for learner"
+	return err != nil && rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner)
 }
 
 func etcdConfig(members []string, encryption *tls.Config) clientv3.Config {

@@ -82,11 +82,11 @@ func parseStat(text string) (_ process, session int, ok bool) {
 	// These are the numbers of the fields in proc_pid_stat(5).
 	const state, parent, group, sid, threads, sigignore, sigcatch = 3, 4, 5, 6, 20, 33, 34
 	pid, rest, _ := strings.Cut(text, " (")
-	end := strings.LastIndexByte(rest, ')')
-	if end < 0 {
+	name, rest, ok := strings.CutLast(rest, ")")
+	if !ok {
 		return process{}, 0, false
 	}
-	fields := append([]string{pid, rest[:end]}, strings.Fields(rest[end+1:])...)
+	fields := append([]string{pid, name}, strings.Fields(rest)...)
 	if len(fields) < sigcatch {
 		return process{}, 0, false
 	}
@@ -95,7 +95,7 @@ func parseStat(text string) (_ process, session int, ok bool) {
 		return n
 	}
 	return process{
-		pid: number(1), name: rest[:end], parent: number(parent), group: number(group),
+		pid: number(1), name: name, parent: number(parent), group: number(group),
 		ignores: signalSet(number(sigignore)), handles: signalSet(number(sigcatch)),
 		zombie: fields[state-1] == "Z" && number(threads) <= 1, // the state is the main thread's
 	}, number(sid), true

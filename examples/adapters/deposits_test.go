@@ -8,12 +8,13 @@ import (
 	"net"
 	"net/http"
 	"runtime"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/gofiber/fiber/v2"
+	"github.com/gofiber/fiber/v3"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -40,13 +41,13 @@ func (b *bank) deposit(account int) {
 // serve starts a replica and returns its URL. By default, Fiber's strings point into a buffer that
 // the next request overwrites.
 func (b *bank) serve(t *testing.T, locker fencelock.Locker) string {
-	app := fiber.New(fiber.Config{DisableStartupMessage: true})
-	app.Post("/accounts/:id", func(c *fiber.Ctx) error {
-		account, err := c.ParamsInt("id")
+	app := fiber.New()
+	app.Post("/accounts/:id", func(c fiber.Ctx) error {
+		account, err := strconv.Atoi(c.Params("id"))
 		if err != nil {
 			return err
 		}
-		return fencelock.WithLock(c.UserContext(), locker, c.Params("id"),
+		return fencelock.WithLock(c.Context(), locker, c.Params("id"),
 			func(context.Context, fencelock.Token) error {
 				b.deposit(account)
 				return nil
@@ -55,7 +56,7 @@ func (b *bank) serve(t *testing.T, locker fencelock.Locker) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	stopped := make(chan error, 1)
-	go func() { stopped <- app.Listener(listener) }()
+	go func() { stopped <- app.Listener(listener, fiber.ListenConfig{DisableStartupMessage: true}) }()
 	t.Cleanup(func() {
 		require.NoError(t, app.Shutdown())
 		require.NoError(t, <-stopped)

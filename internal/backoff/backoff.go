@@ -59,7 +59,7 @@ func (b *Backoff) Sleep(ctx context.Context) error { return Sleep(ctx, b.Next())
 // Sleep waits for d, or until ctx ends. It returns ctx.Err(), so a loop stops even if both happen
 // at once.
 func Sleep(ctx context.Context, d time.Duration) error {
-	if d > 0 { // under synctest, a timer that is already due can crash the race detector
+	if d > 0 {
 		SleepOrWake(ctx, d, nil)
 	}
 	return ctx.Err()

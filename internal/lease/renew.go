@@ -86,7 +86,7 @@ func (l *Locker) setRenewTimerLocked() {
 		return
 	}
 	r.next = at
-	wait := max(time.Until(at), time.Nanosecond) // under synctest, a timer that is already due can crash the race detector
+	wait := time.Until(at)
 	if r.timer == nil {
 		r.timer = time.AfterFunc(wait, l.renewDue)
 	} else {

@@ -47,14 +47,9 @@ func TestClientsThatCannotWorkAreRefused(t *testing.T) {
 		_, err := New(client)
 		require.ErrorContains(t, err, "Ring")
 	}
-	_, err = New(switching{})
+	_, err = New(new(redis.MultiDBClient))
 	require.ErrorContains(t, err, "MultiDBClient")
 }
-
-// switching stands for the MultiDBClient of go-redis 9.24, which is newer than go.mod.
-type switching struct{ Client }
-
-func (switching) SetActiveDatabase(context.Context, int) error { return nil }
 
 func TestTheTextOfAScriptIsSentOnlyOnce(t *testing.T) {
 	t.Parallel()

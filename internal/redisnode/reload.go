@@ -2,7 +2,6 @@ package redisnode
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -22,8 +21,7 @@ const (
 //
 // # Limits
 //
-// Since go-redis 9.24, our reload waits for one that the client has begun itself. Before 9.24, a
-// late reply can replace a newer map, until the next call to the old master makes us reload again.
+// Our reload waits for one that the client has begun itself.
 //
 // The time limit also grows while all nodes are silent. Right after such an outage, a reload that
 // asks a dead node can therefore dial for the whole 25 s.
@@ -36,13 +34,9 @@ func (n *Node) reloadSlots() {
 	if !n.reloading.CompareAndSwap(false, true) {
 		return
 	}
-	reload := reloadOrAbandon
-	if sharesReloads(redis.Version()) {
-		reload = reloadOrCancel
-	}
 	go func() { // Wait does not wait for it, just as for the goroutine of ReloadState
 		for limit := time.Second; limit < longestReload; limit *= 2 {
-			if inTime := reload(cluster, limit); inTime {
+			if inTime := reloadOrCancel(cluster, limit); inTime {
 				break
 			}
 		}
@@ -50,36 +44,13 @@ func (n *Node) reloadSlots() {
 	}()
 }
 
-// sharesReloads reports whether concurrent callers wait for one reload in this version of go-redis.
-// Then a reload that hangs has to be cancelled before the next can ask another node.
-func sharesReloads(version string) bool {
-	var minor int
-	_, err := fmt.Sscanf(version, "9.%d", &minor)
-	return err != nil || minor >= 24
-}
-
-// reloadOrCancel ignores the error of ForEachMaster, which falls back on the old map silently.
+// reloadOrCancel cancels a reload that hangs. Concurrent callers of go-redis wait for one reload,
+// so the next could not ask another node otherwise. It ignores the error of ForEachMaster, which
+// falls back on the old map silently.
 func reloadOrCancel(cluster masterLister, limit time.Duration) (inTime bool) {
 	deadline := time.Now().Add(limit)
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	_ = cluster.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
 	return time.Now().Before(deadline) // a connection can time out before ctx has an error
-}
-
-// reloadOrAbandon lets a reload run on after the limit, for up to longestReload. Before 9.24,
-// go-redis concludes from a cancelled reload that no node is reachable. It then draws from all
-// addresses that it has ever seen, most of which may be dead.
-func reloadOrAbandon(cluster masterLister, limit time.Duration) (inTime bool) {
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		reloadOrCancel(cluster, longestReload)
-	}()
-	select {
-	case <-ended:
-		return true
-	case <-time.After(limit):
-		return false
-	}
 }

@@ -135,12 +135,3 @@ func TestAReloadThatHangsDoesNotSendTheClientToFormerAddresses(t *testing.T) {
 		assert.Zero(t, askedFormer.Load())
 	})
 }
-
-func TestWhichVersionsShareReloads(t *testing.T) {
-	t.Parallel()
-	for version, shares := range map[string]bool{
-		"9.20.1": false, "9.23.0-beta.1": false, "9.24.0": true, "9.100.0": true, "unknown": true,
-	} {
-		assert.Equal(t, shares, sharesReloads(version), version)
-	}
-}

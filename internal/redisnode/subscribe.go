@@ -23,9 +23,6 @@ const (
 // onMessage is called with each message, one at a time. If the connection breaks, a new one replaces it. Then messages may
 // have been missed, and onMessage is called with an empty one. It must not block, and it may still be called once
 // after stop.
-//
-// The name of the channel must have at least 8 bytes. go-redis 9.20.1 and 9.21 wait for 36 bytes
-// of each push message, so they hold a shorter one back until the read times out.
 func (n *Node) Subscribe(ctx context.Context, channel string, onMessage func(message string)) (stop func(), err error) {
 	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	s := &subscription{node: n, channel: channel, pingEvery: n.pingEvery, onMessage: onMessage, confirmed: make(chan error, 1)}

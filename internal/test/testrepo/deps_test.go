@@ -28,7 +28,7 @@ type client struct {
 
 var goRedis = client{
 	module: "github.com/redis/go-redis/v9",
-	brings: []string{"github.com/cespare/xxhash/v2", "go.uber.org/atomic"},
+	brings: []string{"github.com/cespare/xxhash/v2", "go.uber.org/atomic", "golang.org/x/sys"},
 }
 
 // backends lists the client that each backend imports, if any. A program that imports one backend
@@ -51,7 +51,8 @@ var backends = map[string]client{
 	"etcd": {
 		module: "go.etcd.io/etcd/client/v3",
 		brings: []string{
-			"github.com/coreos/go-semver", "github.com/coreos/go-systemd/v22", "github.com/gogo/protobuf", "github.com/golang/protobuf",
+			"github.com/coreos/go-semver", "github.com/coreos/go-systemd/v22", "github.com/golang/protobuf",
+			"github.com/grpc-ecosystem/grpc-gateway/v2",
 			"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/pkg/v3", "go.uber.org/atomic", "go.uber.org/multierr", "go.uber.org/zap",
 			"golang.org/x/net", "golang.org/x/sys", "golang.org/x/text", "google.golang.org/genproto/googleapis/api",
 			"google.golang.org/genproto/googleapis/rpc", "google.golang.org/grpc", "google.golang.org/protobuf",

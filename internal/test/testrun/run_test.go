@@ -14,7 +14,7 @@ import (
 // newModule writes a module with one test, whose body is given, and returns its directory.
 func newModule(t *testing.T, body string) string {
 	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module example.com/m\ngo 1.26\n"), 0o666))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module example.com/m\ngo 1.27\n"), 0o666))
 	test := "package m\nimport \"testing\"\nfunc TestIt(t *testing.T) { " + body + " }\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "m_test.go"), []byte(test), 0o666))
 	return dir

@@ -2,6 +2,9 @@ package testserver
 
 import (
 	"context"
+	"io"
+	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -56,24 +59,28 @@ func TestDropAndCutLoseExactlyOneReply(t *testing.T) {
 	}
 }
 
+// It reads the connection itself, because go-redis gives a timeout to all commands of a pipeline.
 func TestDropReplyInAPipelineKeepsTheRepliesBefore(t *testing.T) {
 	t.Parallel()
-	ctx, p, k := context.Background(), NewRedisProxy(t, SharedRedis(t).Addr()), Prefix(t)
-	c := client(t, p.Addr(), 3)
-	require.NoError(t, c.Ping(ctx).Err())
-	trap := p.DropReply(key(k + "b"))
-	var before, lost, after *redis.StatusCmd
-	_, err := c.Pipelined(soon(t), func(pipe redis.Pipeliner) error {
-		before = pipe.Set(ctx, k+"a", "1", time.Minute)
-		lost = pipe.Set(ctx, k+"b", "2", time.Minute)
-		after = pipe.Set(ctx, k+"c", "3", time.Minute)
-		return nil
-	})
-	require.Error(t, err)
-	trap.Wait()
-	require.NoError(t, before.Err())
-	require.Error(t, lost.Err())
-	require.Error(t, after.Err(), "no reply may take the place of the lost one")
+	p := NewRedisProxy(t, SharedRedis(t).Addr())
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", p.Addr())
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	trap := p.DropReply(key("b"))
+	_, err = io.WriteString(conn, "ECHO a\r\nECHO b\r\nECHO c\r\n")
+	require.NoError(t, err)
+	require.Equal(t, "$1\r\nb\r\n", trap.Wait())
+
+	const before = "$1\r\na\r\n"
+	got := make([]byte, len(before))
+	require.NoError(t, conn.SetReadDeadline(time.Now().Add(30*time.Second)))
+	_, err = io.ReadFull(conn, got)
+	require.NoError(t, err)
+	require.Equal(t, before, string(got))
+
+	require.NoError(t, conn.SetReadDeadline(time.Now().Add(time.Second)))
+	_, err = conn.Read(got)
+	require.ErrorIs(t, err, os.ErrDeadlineExceeded, "no reply may take the place of the lost one")
 }
 
 func TestHeldRequestArrivesAfterItsClientLeft(t *testing.T) {

@@ -1,5 +1,3 @@
-//go:build newest
-
 package redlock
 
 import (
@@ -11,8 +9,10 @@ import (
 	"github.com/fencelock/fencelock"
 )
 
-// scripts/test-newest runs this test, because the oldest go-redis that we support has no AutoPipeline.
 func TestConformanceWithAutoPipeline(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repeats the conformance suite")
+	}
 	runConformance(t, func(tb testing.TB, nodes []redis.UniversalClient, opts ...fencelock.Option) *Locker {
 		for i, node := range nodes {
 			client, err := node.(*redis.Client).AutoPipeline()

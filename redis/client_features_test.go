@@ -1,5 +1,3 @@
-//go:build newest
-
 package redis_test
 
 import (
@@ -24,8 +22,10 @@ func TestCheckFindsTheCacheOfTheClient(t *testing.T) {
 	testlock.Check(t, open(t, client)).Require(t, "cache", fencelock.LevelUnknown, "WithoutCache")
 }
 
-// scripts/test-newest runs this test, because the oldest go-redis that we support has no AutoPipeline.
 func TestConformanceWithAutoPipeline(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repeats the conformance suite")
+	}
 	t.Parallel()
 	server := testserver.StartRedis(t)
 	broken := testserver.StartRedis(t)
