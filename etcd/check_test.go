@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
@@ -228,15 +227,11 @@ func TestCheckKnowsWhereTheFaultyVersionsEnd(t *testing.T) {
 	}
 }
 
-func TestCheckObeysItsContextIfTheClientBlocksInDial(t *testing.T) {
+func TestCheckObeysItsContextIfAnEndpointHangs(t *testing.T) {
 	e := testserver.SharedEtcd(t)
-	down := testserver.NewProxy(t, e.Addr())
-	down.Cut()
-	l, err := etcd.New(configured(t, clientv3.Config{
-		Endpoints: []string{e.Addr(), down.Addr()},
-		//lint:ignore SA1019 programs still use it
-		DialOptions: []grpc.DialOption{grpc.WithBlock()}, //nolint:staticcheck // the same
-	}))
+	hung := testserver.NewProxy(t, e.Addr())
+	hung.Freeze(testserver.Both)
+	l, err := etcd.New(configured(t, clientv3.Config{Endpoints: []string{e.Addr(), hung.Addr()}}))
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()

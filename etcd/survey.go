@@ -77,19 +77,11 @@ func takeSurvey(ctx context.Context, client *clientv3.Client) (s survey, err err
 }
 
 // ask asks one endpoint, on a connection of its own, because the client's takes turns among all.
-func ask(ctx context.Context, client *clientv3.Client, endpoint string) (a answer) {
+func ask(ctx context.Context, client *clientv3.Client, endpoint string) answer {
 	ctx, cancel := context.WithTimeout(withoutHeaders(ctx), surveyTimeout)
 	defer cancel()
-	// Dial takes no context. With the option grpc.WithBlock, it waits for the client's DialTimeout,
-	// or until the client is closed. Only then does the goroutine outlast us.
-	done := make(chan answer, 1)
-	go func() { done <- dialAndAsk(ctx, client, endpoint) }()
-	select {
-	case a = <-done:
-	case <-ctx.Done():
-		a.err = ctx.Err()
-	}
-	a.endpoint = endpoint
+	a := dialAndAsk(ctx, client, endpoint)
+	a.endpoint, a.err = endpoint, clientv3.ContextError(ctx, a.err)
 	if _, host, hasUser := strings.CutLast(endpoint, "@"); hasUser {
 		a.endpoint = host
 		if a.err != nil && !hadNoEffect(a.err) { // gRPC quotes the address

@@ -71,7 +71,7 @@ func listYieldsHeldLocks(t *tester) {
 			t.Errorf("the entry of a lock with token %d and a TTL of %v is %+v", lock.Token(), longTTL, e)
 		}
 	}
-	for range lister.List(t.withTimeout(longWait), "") {
+	for range lister.List(t.withTimeout(longWait), "") { //nolint:errcheck // t.list has checked the errors
 		break // an iterator that goes on makes this loop panic
 	}
 	t.release(locks["a"])

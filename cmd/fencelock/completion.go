@@ -61,20 +61,29 @@ const aboutCompletion = `Load the script when your shell starts:
    zsh    source <(fencelock completion zsh)
    fish   fencelock completion fish > ~/.config/fish/completions/fencelock.fish`
 
-// configureCompletion keeps only cli's scripts for zsh and fish. Those for bash and PowerShell
-// evaluate the line, so Tab runs each $(...) in it. In bash, it also runs the command itself after
-// a #, and in PowerShell it empties the file after a >.
+// configureCompletion keeps only cli's script for zsh. Those for bash and PowerShell evaluate the
+// line, so Tab runs each $(...) in it. In bash, it also runs the command itself after a #, and in
+// PowerShell it empties the file after a >. The one for fish never offers files.
 func configureCompletion(c *cli.Command) {
 	c.Hidden, c.Usage = false, "print the completion script for bash, zsh or fish"
 	c.Description = aboutCompletion
 	c.Commands = []*cli.Command{
 		{Name: "bash", Usage: "Output bash completion script", Action: printBashCompletion},
 		c.Command("zsh"),
-		c.Command("fish"),
+		{Name: "fish", Usage: "Output fish completion script", Action: printFishCompletion},
 	}
 	c.Action = func(context.Context, *cli.Command) error {
 		return errors.New("completion needs the name of a shell: bash, zsh or fish")
 	}
+}
+
+func printFishCompletion(_ context.Context, fish *cli.Command) error {
+	script, err := fish.Root().ToFishCompletion()
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Print(script)
+	return err
 }
 
 func printBashCompletion(_ context.Context, bash *cli.Command) error {

@@ -198,6 +198,24 @@ func TestOnlyScriptsThatDoNotEvaluateTheLineAreOffered(t *testing.T) {
 	require.NotRegexp(t, "(?i)pwsh|powershell", help)
 }
 
+// A script that registers "complete -c fencelock -f" for every position turns file names off.
+func TestFishIsToldTheOptionsAndKeepsOfferingFiles(t *testing.T) {
+	t.Parallel()
+	code, script, stderr := fence(t, nil, "completion", "fish").wait()
+	require.Zero(t, code, stderr)
+	require.Contains(t, script, "-l linger")
+	require.NotContains(t, script, "complete -c fencelock -f")
+}
+
+func TestHelpHasAHelpOption(t *testing.T) {
+	t.Parallel()
+	for _, option := range []string{"--help", "-h"} {
+		code, stdout, stderr := fence(t, nil, "help", option).wait()
+		require.Zero(t, code, stderr)
+		require.Contains(t, stdout, "USAGE")
+	}
+}
+
 func TestBashCompletesOptionsAndPrograms(t *testing.T) {
 	t.Parallel()
 	bash := testserver.Binary(t, "install bash", "bash")

@@ -52,7 +52,7 @@ func fallSilent(t *testing.T, db *testserver.Postgres, n int, f func(context.Con
 	go func() { returned <- f(t.Context(), db.Via(r.addr())) }()
 	select {
 	case <-reached:
-		return true, func() { r.close(); <-returned }
+		return true, func() { r.close(); <-returned } //nolint:errcheck // f fails, as its connection is closed
 	case err := <-returned:
 		require.NoError(t, err)
 		return false, r.close
