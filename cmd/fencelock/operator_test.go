@@ -209,8 +209,8 @@ func TestFishIsToldTheOptionsAndKeepsOfferingFiles(t *testing.T) {
 
 func TestHelpHasAHelpOption(t *testing.T) {
 	t.Parallel()
-	for _, option := range []string{"--help", "-h"} {
-		code, stdout, stderr := fence(t, nil, "help", option).wait()
+	for _, line := range []string{"help --help", "h -h", "help run --help", "help --help run", "completion help --help"} {
+		code, stdout, stderr := fence(t, nil, strings.Fields(line)...).wait()
 		require.Zero(t, code, stderr)
 		require.Contains(t, stdout, "USAGE")
 	}
