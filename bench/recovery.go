@@ -40,8 +40,9 @@ import (
 // # Reading the figures
 //
 // Each figure comes from a single run. A recovery time can differ by a few seconds in another run,
-// and by over ten for pg.NewAdvisory and its peer. A brief, late dip below 90 % also gives a high
-// figure. The column "% ok after" tells such a dip from a lasting overload.
+// and by over ten for pg.NewAdvisory, its peer, and the hand-written lease table on PostgreSQL. A
+// brief, late dip below 90 % also gives a high figure. The column "% ok after" tells such a dip
+// from a lasting overload.
 //
 // The workload has no name that every job needs. We measured that case separately, for pg.NewLease
 // with 50 names per job, a pool of 20, a round trip of 2 ms, and evenly spaced arrivals at 70 % of
