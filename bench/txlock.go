@@ -63,10 +63,10 @@ func openPgsqlTxLock(addrs []string) (lockingStore, error) {
 }
 
 func (n mysqlPool) openTxLock(addrs []string) (lockingStore, error) {
-	db, err := n.open(addrs)
+	db, err := n.openAtReadCommitted(addrs)
 	s := sqlStore{DB: db, statement: updateMySQLCounter}
 	return s.lockingWith(func(ctx context.Context, tx *sql.Tx, name string) error {
-		_, lockErr := mysql.TxLock(ctx, tx, name)
+		_, lockErr := mysql.TxLock(ctx, tx, name, mysql.Isolation(sql.LevelReadCommitted))
 		return lockErr
 	}), err
 }

@@ -62,7 +62,7 @@ func TestOnTwoNodesOfGalera(t *testing.T) {
 	here, there := dial(t, first.DSN()), dial(t, second.DSN())
 
 	t.Run("TxLock does not exclude, but only one commits", func(t *testing.T) {
-		a, b := begin(t, here), begin(t, there)
+		a, b := beginToLock(t, here), beginToLock(t, there)
 		txLock(t, a, "tx")
 		txLock(t, b, "tx")
 		require.NoError(t, a.Commit())

@@ -176,10 +176,10 @@ var otherOperations = map[string]func(t *trial){
 	"WithTxLock":           withTxLockOperation(),
 	"WithTxLock with Wait": withTxLockOperation(fencelock.Wait(0)),
 	"TxLock": func(t *trial) {
-		tx := begin(t, t.db)
+		tx := beginToLock(t, t.db)
 		var token mysql.TxToken
 		var err error
-		t.failing(func() { token, err = mysql.TxLock(long(t), tx, t.name) })
+		t.failing(func() { token, err = mysql.TxLock(long(t), tx, t.name, readCommitted) })
 		if err == nil {
 			t.rose(fencelock.Token(token))
 			_, err = open(t, mysql.NewRow, t.healthy).TryAcquire(long(t), t.name)

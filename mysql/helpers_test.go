@@ -34,7 +34,18 @@ func open(t testing.TB, style constructor, db *sql.DB, opts ...fencelock.Option)
 // begin returns a transaction that is rolled back when the test ends.
 func begin(t testing.TB, db *sql.DB) *sql.Tx {
 	t.Helper()
-	tx, err := db.BeginTx(long(t), nil)
+	return beginAt(t, db, sql.LevelDefault)
+}
+
+// beginToLock is begin for a transaction that calls TxLock or Admit with readCommitted.
+func beginToLock(t testing.TB, db *sql.DB) *sql.Tx {
+	t.Helper()
+	return beginAt(t, db, sql.LevelReadCommitted)
+}
+
+func beginAt(t testing.TB, db *sql.DB, level sql.IsolationLevel) *sql.Tx {
+	t.Helper()
+	tx, err := db.BeginTx(long(t), &sql.TxOptions{Isolation: level})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = tx.Rollback() })
 	return tx
@@ -42,7 +53,11 @@ func begin(t testing.TB, db *sql.DB) *sql.Tx {
 
 // inTx calls f in a transaction, and commits if f returns nil.
 func inTx(ctx context.Context, db *sql.DB, f func(*sql.Tx) error) error {
-	tx, err := db.BeginTx(ctx, nil)
+	return inTxAt(ctx, db, sql.LevelDefault, f)
+}
+
+func inTxAt(ctx context.Context, db *sql.DB, level sql.IsolationLevel, f func(*sql.Tx) error) error {
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
 	if err != nil {
 		return err
 	}
@@ -53,15 +68,25 @@ func inTx(ctx context.Context, db *sql.DB, f func(*sql.Tx) error) error {
 	return tx.Commit()
 }
 
+// readCommitted is what txLock and admitIn declare. Only the tests of the snapshot check give them a
+// transaction at REPEATABLE READ, from beginMisdeclared.
+var readCommitted = mysql.Isolation(sql.LevelReadCommitted)
+
+// beginMisdeclared is the mistake of a user who passes readCommitted, but forgets BeginTx.
+func beginMisdeclared(t testing.TB, db *sql.DB) *sql.Tx {
+	t.Helper()
+	return beginAt(t, db, sql.LevelRepeatableRead)
+}
+
 func txLock(t testing.TB, tx *sql.Tx, name string) mysql.TxToken {
 	t.Helper()
-	token, err := mysql.TxLock(long(t), tx, name)
+	token, err := mysql.TxLock(long(t), tx, name, readCommitted)
 	require.NoError(t, err)
 	return token
 }
 
 func admitIn(ctx context.Context, tx *sql.Tx, name string, token fencelock.Token) error {
-	fence, err := mysql.NewFence(tx)
+	fence, err := mysql.NewFence(tx, readCommitted)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package mysql_test
 
 import (
 	"context"
+	"database/sql"
 	"strings"
 	"testing"
 	"time"
@@ -106,10 +107,10 @@ func TestBreakLeavesOtherLocksAlone(t *testing.T) {
 			"the same session had both locks")
 
 		// Somebody without a token has the first lock now.
-		tx, err := db.BeginTx(long(t), nil)
+		tx, err := db.BeginTx(long(t), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 		require.NoError(t, err)
 		if style == "row" {
-			_, err = mysql.TxLock(long(t), tx, name)
+			_, err = mysql.TxLock(long(t), tx, name, readCommitted)
 		} else {
 			_, err = tx.Exec("DO GET_LOCK(?, 0)", sqlkit.KeyOf("fencelock/"+name).Hex())
 		}

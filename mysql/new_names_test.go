@@ -21,27 +21,33 @@ import (
 // guard calls add for an account while nobody else does, and commits.
 type guard func(ctx context.Context, db *sql.DB, name string, add func(*sql.Tx) error) error
 
-func byTxLock(ctx context.Context, db *sql.DB, name string, add func(*sql.Tx) error) error {
-	return inTx(ctx, db, func(tx *sql.Tx) error {
-		token, err := mysql.TxLock(ctx, tx, name)
-		if err != nil {
-			return err
-		}
-		if token < 1 {
-			return fmt.Errorf("TxLock returned %d without an error", token)
-		}
-		return add(tx)
-	})
+var (
+	byTxLock = byTxLockAt(sql.LevelReadCommitted)
+	byFence  = byFenceAt(sql.LevelReadCommitted)
+)
+
+func byTxLockAt(level sql.IsolationLevel) guard { return byTxLockDeclaring(level, level) }
+
+func byTxLockDeclaring(level, declared sql.IsolationLevel) guard {
+	return func(ctx context.Context, db *sql.DB, name string, add func(*sql.Tx) error) error {
+		return inTxAt(ctx, db, level, func(tx *sql.Tx) error {
+			token, err := mysql.TxLock(ctx, tx, name, mysql.Isolation(declared))
+			if err != nil {
+				return err
+			}
+			if token < 1 {
+				return fmt.Errorf("TxLock returned %d without an error", token)
+			}
+			return add(tx)
+		})
+	}
 }
 
-// byFence relies on the lock of the fence's row alone.
-func byFence(ctx context.Context, db *sql.DB, name string, add func(*sql.Tx) error) error {
-	return inTx(ctx, db, func(tx *sql.Tx) error {
-		if err := admitIn(ctx, tx, name, 7); err != nil {
-			return err
-		}
-		return add(tx)
-	})
+// byFenceAt relies on the lock of the fence's row alone.
+func byFenceAt(level sql.IsolationLevel) guard {
+	return func(ctx context.Context, db *sql.DB, name string, add func(*sql.Tx) error) error {
+		return guardByAdmitAt(level)(ctx, db, name, 7, add)
+	}
 }
 
 // byLocker uses no fence, which would hide a second holder, and a Locker for each call, so that the
@@ -111,8 +117,11 @@ func TestNoUpdateIsLostOnNewNames(t *testing.T) {
 			s := database(t)
 			db := dial(t, s.DSN())
 			for round := range 5 {
-				if round == 0 || what == "TxLock" || !testing.Short() {
+				if round == 0 || !testing.Short() {
 					addAtOnce(t, s, db, g, 8)
+				}
+				if what == "TxLock" { // READ COMMITTED has no gap locks, in which new names could deadlock
+					addAtOnce(t, s, db, byTxLockDeclaring(sql.LevelRepeatableRead, sql.LevelReadCommitted), 8)
 				}
 			}
 		})
@@ -142,7 +151,7 @@ func TestTokensOfNewNamesAreUnique(t *testing.T) {
 	}
 }
 
-// The first TxLock must not fix the snapshot. Otherwise the last item is sold twice.
+// The first TxLock must not hide a later commit. Otherwise the last item is sold twice.
 func TestTxLockOnANewNameThenOnAHeldOneReadsTheNewest(t *testing.T) {
 	t.Parallel()
 	s := database(t)
@@ -150,7 +159,7 @@ func TestTxLockOnANewNameThenOnAHeldOneReadsTheNewest(t *testing.T) {
 	s.Exec("CREATE TABLE stock (n INT NOT NULL) ENGINE = InnoDB SELECT 1 AS n")
 	require.NoError(t, byTxLock(long(t), db, "item", func(*sql.Tx) error { return nil }))
 
-	first, second := begin(t, db), begin(t, db)
+	first, second := beginToLock(t, db), beginToLock(t, db)
 	txLock(t, first, "item")
 	txLock(t, second, "order/8812")
 	_, err := first.Exec("UPDATE stock SET n = 0")
@@ -167,13 +176,13 @@ func TestANewNameBlocksNoOtherName(t *testing.T) {
 	t.Parallel()
 	s := database(t)
 	db := dial(t, s.DSN(), params("innodb_lock_wait_timeout=1"))
-	tx := begin(t, db)
+	tx := beginToLock(t, db)
 	txLock(t, tx, t.Name())
 	require.NoError(t, admitIn(long(t), tx, t.Name(), 1))
 	held := acquire(t, open(t, mysql.NewRow, db), t.Name()+" row")
 	for i := range 4 {
 		name := fmt.Sprint(t.Name(), i)
-		other := begin(t, db)
+		other := beginToLock(t, db)
 		txLock(t, other, name)
 		require.NoError(t, admitIn(long(t), other, name, 1))
 		for style, create := range styles {
@@ -187,7 +196,7 @@ func TestANewNameBlocksNoOtherName(t *testing.T) {
 func TestTxLockOnANewNameIsSeen(t *testing.T) {
 	t.Parallel()
 	db := dial(t, database(t).DSN())
-	txLock(t, begin(t, db), t.Name())
+	txLock(t, beginToLock(t, db), t.Name())
 	l := open(t, mysql.NewRow, db)
 	status, err := l.Status(long(t), t.Name())
 	require.NoError(t, err)
@@ -226,7 +235,7 @@ func TestANewNameCostsNoMoreRoundTrips(t *testing.T) {
 	}
 	for _, c := range []struct {
 		what           string
-		onNew, onKnown int64 // with the release, or with BEGIN and COMMIT
+		onNew, onKnown int64 // with the release, or with BeginTx as one and COMMIT
 		open           func(*sql.DB) func(name string)
 	}{
 		{"lease", 2, 2, locker(mysql.NewLease)},

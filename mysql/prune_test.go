@@ -48,7 +48,7 @@ func TestPruneDoesNotWaitForAnOpenTransaction(t *testing.T) {
 				acquire(t, l, fmt.Sprint("lease", i))
 			}
 			require.NoError(t, mysql.WithTxLock(long(t), db, "busy", nothing))
-			holder := begin(t, db)
+			holder := beginToLock(t, db)
 			txLock(t, holder, "busy")
 
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

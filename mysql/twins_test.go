@@ -23,10 +23,10 @@ func TestSQLLockers(t *testing.T) {
 				return open(t, styles[kind], db, opts...), func() { _ = db.Close() }
 			},
 			Begin: func() testsql.Tx {
-				tx := begin(t, dial(t, s.DSN()))
+				tx := beginToLock(t, dial(t, s.DSN()))
 				return testsql.Tx{
 					TxLock: func(ctx context.Context, name string) (fencelock.Token, error) {
-						token, err := mysql.TxLock(ctx, tx, name)
+						token, err := mysql.TxLock(ctx, tx, name, readCommitted)
 						return fencelock.Token(token), err
 					},
 					Admit: func(ctx context.Context, name string, token fencelock.Token) error {

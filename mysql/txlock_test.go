@@ -46,12 +46,9 @@ func hasSnapshotIsolation(s *testserver.MySQL) bool {
 	return len(s.Strings("SHOW VARIABLES LIKE 'innodb_snapshot_isolation'")) > 0
 }
 
-// beginAndRead returns a transaction that has read at the given level.
-func beginAndRead(t *testing.T, db *sql.DB, level sql.IsolationLevel) *sql.Tx {
+// afterARead returns tx once it has read.
+func afterARead(t *testing.T, tx *sql.Tx) *sql.Tx {
 	t.Helper()
-	tx, err := db.BeginTx(long(t), &sql.TxOptions{Isolation: level})
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = tx.Rollback() })
 	countNotes(t, tx)
 	return tx
 }
@@ -82,10 +79,10 @@ func TestTxLockFencesAFormerHolderOut(t *testing.T) {
 			s.Exec("UPDATE fencelock_locks SET token = token + 1e9 WHERE lock_key = " + keyOf(name))
 			former := cycle(t, l, name)
 
-			tx := begin(t, db)
+			tx := beginToLock(t, db)
 			token := fencelock.Token(txLock(t, tx, name))
 			require.Greater(t, token, former)
-			fence, err := mysql.NewFence(tx)
+			fence, err := mysql.NewFence(tx, readCommitted)
 			require.NoError(t, err)
 			require.NoError(t, fence.Strict().Admit(long(t), name, token), "its token may still write")
 			require.NoError(t, tx.Rollback())
@@ -103,9 +100,9 @@ func TestTxLockDoesNotHideAnOldSnapshotFromAdmit(t *testing.T) {
 	onEachKindOfCheck(t, func(t *testing.T, _ *testserver.MySQL, db *sql.DB) {
 		former := cycle(t, open(t, mysql.NewLease, db), t.Name())
 		for range 2 { // the first write creates the fence's row
-			tx := beginAndRead(t, db, sql.LevelDefault)
+			tx := afterARead(t, beginMisdeclared(t, db))
 			require.NoError(t, mysql.WithFence(long(t), db, t.Name(), former, note("late")))
-			token, err := mysql.TxLock(long(t), tx, t.Name())
+			token, err := mysql.TxLock(long(t), tx, t.Name(), readCommitted)
 			if err == nil {
 				err = admitIn(long(t), tx, t.Name(), fencelock.Token(token))
 			}
@@ -120,15 +117,14 @@ func TestTxLockRefusesASnapshotFromBeforeTheLastHolder(t *testing.T) {
 		for holder, run := range map[string]groupGuard{"TxLock": guardByTxLock, "WithTxLock": guardByTxLocks(nil)} {
 			name := t.Name() + holder
 			for _, history := range []string{"new", "known", "leased since", "leased before"} {
-				tx := beginAndRead(t, db, sql.LevelDefault)
+				tx := afterARead(t, beginMisdeclared(t, db))
 				require.NoError(t, run(long(t), db, name, 0, note("missed")))
 				if history == "leased since" {
 					cycle(t, open(t, mysql.NewLease, db), name)
 				}
-				_, err := mysql.TxLock(long(t), tx, name)
+				_, err := mysql.TxLock(long(t), tx, name, readCommitted)
 				require.ErrorIs(t, err, mysql.ErrReadBefore, "%s, %s", holder, history)
-				require.ErrorContains(t, err, "READ COMMITTED")
-				require.ErrorContains(t, err, "WithTxLocks")
+				require.ErrorContains(t, err, beginEdit)
 				require.NoError(t, tx.Rollback())
 			}
 		}
@@ -138,13 +134,13 @@ func TestTxLockRefusesASnapshotFromBeforeTheLastHolder(t *testing.T) {
 func TestTxLockAllowsAnEarlyReadThatHidesNoHolder(t *testing.T) {
 	onEachKindOfCheck(t, func(t *testing.T, _ *testserver.MySQL, db *sql.DB) {
 		for range 2 {
-			tx := beginAndRead(t, db, sql.LevelDefault)
+			tx := afterARead(t, beginMisdeclared(t, db))
 			require.NoError(t, guardByTxLock(long(t), db, "another name", 0, nothing))
 			first := txLock(t, tx, t.Name())
 			require.Greater(t, txLock(t, tx, t.Name()), first)
 			require.NoError(t, tx.Commit())
 		}
-		tx := beginAndRead(t, db, sql.LevelReadCommitted)
+		tx := afterARead(t, beginToLock(t, db))
 		before := countNotes(t, tx)
 		require.NoError(t, guardByTxLock(long(t), db, t.Name(), 0, note("seen")))
 		txLock(t, tx, t.Name())
@@ -158,10 +154,10 @@ func TestASecondTxLockSeesItsLastHolderOrFails(t *testing.T) {
 		a, b := t.Name()+"a", t.Name()+"b"
 		require.NoError(t, mysql.WithTxLocks(long(t), db, []string{a, b}, nothing))
 		s.Exec("DELETE FROM notes")
-		tx := begin(t, db)
+		tx := beginMisdeclared(t, db)
 		txLock(t, tx, a)
 		require.NoError(t, guardByTxLock(long(t), db, b, 0, note("seen")))
-		_, err := mysql.TxLock(long(t), tx, b)
+		_, err := mysql.TxLock(long(t), tx, b, readCommitted)
 		if hasSnapshotIsolation(s) && !strings.HasSuffix(t.Name(), "unknown") {
 			require.NoError(t, err)
 			require.Equal(t, 1, countNotes(t, tx))
@@ -171,6 +167,7 @@ func TestASecondTxLockSeesItsLastHolderOrFails(t *testing.T) {
 	})
 }
 
+// Half of the workers declare their level falsely.
 func TestContendedTxLocksLoseNoUpdate(t *testing.T) {
 	onEachKindOfCheck(t, func(t *testing.T, s *testserver.MySQL, db *sql.DB) {
 		s.Exec("CREATE TABLE IF NOT EXISTS totals (id VARCHAR(20) PRIMARY KEY, n INT NOT NULL)")
@@ -187,7 +184,7 @@ func TestContendedTxLocksLoseNoUpdate(t *testing.T) {
 				_, err = tx.Exec("SELECT COUNT(*) FROM notes")
 			}
 			if err == nil {
-				_, err = mysql.TxLock(long(t), tx, "x")
+				_, err = mysql.TxLock(long(t), tx, "x", readCommitted)
 			}
 			if err != nil {
 				return err

@@ -88,6 +88,10 @@ type SQLPackage[L interface {
 	WithFences  func(context.Context, *sql.DB, []string, []fencelock.Token, func(*sql.Tx) error, ...fencelock.Option) error
 	TxLock      func(context.Context, *sql.Tx, string, ...fencelock.Option) (TxToken, error)
 	NewLease    func(*sql.DB, ...fencelock.Option) (L, error)
+
+	// Level is that of the transactions that the tests begin, and Declared tells TxLock so.
+	Level    sql.IsolationLevel
+	Declared []fencelock.Option
 }
 
 // Open is [TxLocks].Open.
@@ -111,12 +115,12 @@ func (p SQLPackage[L, _]) Open(t *testing.T, url string, size int) TxPool {
 			return p.WithFences(ctx, db, names, tokens, p.adapt(ctx, fn), opts...)
 		},
 		Transact: func(ctx context.Context, fn func(ClientTx) error) error {
-			tx, failure := db.BeginTx(ctx, nil)
+			tx, failure := db.BeginTx(ctx, &sql.TxOptions{Isolation: p.Level})
 			if failure != nil {
 				return failure
 			}
 			defer func() { _ = tx.Rollback() }()
-			if failure = p.adapt(ctx, fn)(tx); failure != nil {
+			if failure = p.adapt(ctx, fn, p.Declared...)(tx); failure != nil {
 				return failure
 			}
 			return tx.Commit()
@@ -139,7 +143,7 @@ func (p SQLPackage[_, _]) CallOnNewPool(ctx context.Context, url string, names [
 	return p.WithTxLocks(ctx, db, names, p.adapt(ctx, fn), opts...)
 }
 
-func (p SQLPackage[_, _]) adapt(ctx context.Context, fn func(ClientTx) error) func(*sql.Tx) error {
+func (p SQLPackage[_, _]) adapt(ctx context.Context, fn func(ClientTx) error, forTxLock ...fencelock.Option) func(*sql.Tx) error {
 	if fn == nil {
 		return nil
 	}
@@ -158,7 +162,7 @@ func (p SQLPackage[_, _]) adapt(ctx context.Context, fn func(ClientTx) error) fu
 				return err
 			},
 			TxLock: func(name string) error {
-				_, err := p.TxLock(ctx, tx, name)
+				_, err := p.TxLock(ctx, tx, name, forTxLock...)
 				return err
 			},
 		})

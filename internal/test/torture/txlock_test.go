@@ -54,12 +54,12 @@ func pgIncrementer(pool *pgxpool.Pool) incrementer {
 
 func mysqlIncrementer(db *sql.DB) incrementer {
 	return func(ctx context.Context, name string, work func()) (n int64, token fencelock.Token, err error) {
-		tx, err := db.BeginTx(ctx, nil)
+		tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 		if err != nil {
 			return 0, 0, err
 		}
 		defer func() { _ = tx.Rollback() }()
-		version, err := mysql.TxLock(ctx, tx, name)
+		version, err := mysql.TxLock(ctx, tx, name, mysql.Isolation(sql.LevelReadCommitted))
 		if err == nil {
 			err = tx.QueryRowContext(ctx, mysqlNext, name).Scan(&n)
 		}

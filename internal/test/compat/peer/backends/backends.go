@@ -137,7 +137,7 @@ func (b *backend) openMySQL(dsn string, newLocker func(*sql.DB, ...fencelock.Opt
 	b.Closers = append(b.Closers, func() { _ = db.Close() })
 	b.Migrate = func(ctx context.Context) error { return mysql.Migrate(ctx, db) }
 	b.Fence = func(ctx context.Context, name string, t fencelock.Token, writeOnce bool) error {
-		tx, failed := db.BeginTx(ctx, nil)
+		tx, failed := beginReadCommitted(ctx, db)
 		if failed != nil {
 			return failed
 		}
@@ -155,7 +155,7 @@ func (b *backend) openMySQL(dsn string, newLocker func(*sql.DB, ...fencelock.Opt
 		return tx.Commit()
 	}
 	b.TxLock = func(ctx context.Context, name string) error {
-		tx, failed := db.BeginTx(ctx, nil)
+		tx, failed := beginReadCommitted(ctx, db)
 		if failed != nil {
 			return failed
 		}
@@ -168,6 +168,19 @@ func (b *backend) openMySQL(dsn string, newLocker func(*sql.DB, ...fencelock.Opt
 	}
 	b.Locker, err = newLocker(db, b.opts...)
 	return err
+}
+
+// beginReadCommitted also sets the level of the session, because older releases refuse the option
+// with which TxLock and NewFence learn it.
+func beginReadCommitted(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
+		return nil, err
+	}
+	if _, err = tx.ExecContext(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
+		return nil, errors.Join(err, tx.Rollback())
+	}
+	return tx, nil
 }
 
 func (b *backend) openEtcd(addrs []string) error {
