@@ -93,6 +93,8 @@ func RunWithFence(t *testing.T, c Client) {
 		"ALaggingStandbyLosesNoUpdate":               c.aLaggingStandbyLosesNoUpdate,
 		"EachRequestFailsInTurn":                     c.eachRequestFailsInTurn,
 		"OthersCommitAfterTheRollback":               c.othersCommitAfterTheRollback,
+		"ReadersOfASharedLockKeepTheirError":         c.readersKeepTheirError,
+		"EachRequestOfAReaderFailsInTurn":            c.eachRequestOfAReaderFails,
 		"AnErrorLikeADisconnectIsFenced":             c.anErrorLikeADisconnectIsFenced,
 		"AnErrorSurvivesACrash":                      c.anErrorSurvivesACrash,
 		"AnErrorSurvivesAFailover":                   c.anErrorSurvivesAFailover,

@@ -1,0 +1,88 @@
+package testpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/test/testlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
+	"github.com/fencelock/fencelock/mem"
+	"github.com/fencelock/fencelock/pg"
+)
+
+// asReader calls fn under a shared lock. The tests choose their own tokens.
+func asReader(t *testing.T, name string, fn func(context.Context) error) error {
+	l, err := mem.New(mem.NewServer())
+	return fencelock.WithLock(t.Context(), testlock.Open(t, l, err), name,
+		func(ctx context.Context, _ fencelock.Token) error { return fn(ctx) }, fencelock.Shared())
+}
+
+// Right after the rollback of a reader, a former holder and a reader of another pool try to commit.
+func (c Client) readersKeepTheirError(t *testing.T, db *testserver.Postgres) {
+	other := c.open(t, db.URL())
+	c.eachRoute(t, db, func(t *testing.T, r *relay, url string) {
+		with, name := c.open(t, url), t.Name()
+		for _, token := range []fencelock.Token{6, 8} { // a new name, and a known one
+			gaps := 0
+			gap := func() {
+				gaps++
+				assert.ErrorIs(t, other(t.Context(), name, token-1, write("late")), fencelock.ErrStale)
+				assert.NoError(t, other(t.Context(), name, token, statements()))
+			}
+			r.reset(afterRollback(gap))
+			err := asReader(t, name, func(ctx context.Context) error { return with(ctx, name, token, absent) })
+			require.Same(t, errAbsent, err)
+			r.reset(nil)
+			require.Equal(t, 1, gaps)
+		}
+		stale := asReader(t, name, func(ctx context.Context) error { return with(ctx, name, 7, write("stale")) })
+		require.ErrorIs(t, stale, fencelock.ErrStale)
+		require.Empty(t, entries(db))
+
+		requests := func(lock string, token fencelock.Token, opts ...fencelock.Option) int {
+			r.reset(nil)
+			require.NoError(t, asReader(t, lock, func(ctx context.Context) error {
+				return with(ctx, name, token, write(fmt.Sprint(name, lock, token, len(opts))), opts...)
+			}))
+			return len(r.reset(nil))
+		}
+		alone := requests("another name", 9)
+		require.Equal(t, alone, requests(name, 9), "a reader that finds its token")
+		require.Greater(t, requests(name, 10), alone)
+		requests(name, 11, pg.Strict())
+		require.Len(t, entries(db), 4)
+		db.Exec("TRUNCATE log")
+	})
+}
+
+// Whichever request fails, the call does not mislead the reader.
+func (c Client) eachRequestOfAReaderFails(t *testing.T, db *testserver.Postgres) {
+	r := newRelay(t, db.Addr())
+	with, sound := c.open(t, db.Via(r.addr())+c.Direct), c.open(t, db.URL())
+	for _, f := range []fault{lostRequest, lostReply, refused} {
+		for n, reached := 1, true; reached; n++ {
+			name := fmt.Sprint(f, n)
+			require.NoError(t, with(t.Context(), name, 5, statements()), name)
+			calls := 0
+			r.reset(only(n, f))
+			err := asReader(t, name, func(ctx context.Context) error {
+				return with(ctx, name, 6, func(Query) error { calls++; return errAbsent })
+			})
+			reached = n <= len(r.reset(nil))
+
+			require.Error(t, err, name)
+			require.NotErrorIs(t, err, pg.ErrCommitUnknown, name)
+			require.LessOrEqual(t, calls, 1, name)
+			require.True(t, reached || errors.Is(err, errAbsent), "%s: %v", name, err)
+			if calls > 0 {
+				require.ErrorIs(t, sound(t.Context(), name, 5, write("late")), fencelock.ErrStale, name)
+			}
+		}
+	}
+}
