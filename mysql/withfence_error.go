@@ -18,11 +18,12 @@ import (
 
 // failed returns fnErr once the admissions are committed.
 func (g admitStep) failed(ctx context.Context, tx openTx, fnErr error) error {
-	if ctx.Err() != nil || serverRolledBack(ctx, tx.inTx, fnErr) {
+	if ctx.Err() != nil {
 		return fnErr
 	}
+	// fnErr may only look like a deadlock, or be about another connection. So the savepoint decides.
 	err := tx.conn.execAlone(ctx, g.keepAdmissionsSQL(tx.mark))
-	if err == nil {
+	if err == nil || serverRolledBack(ctx, tx.inTx, fnErr) {
 		return fnErr
 	}
 	// Without a connection, only the sql.Tx knows whether the function has called its Commit.

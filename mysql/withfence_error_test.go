@@ -51,6 +51,19 @@ func TestAnErrorOfTheFunctionFencesTheFormerHolderOut(t *testing.T) {
 	require.Empty(t, written())
 }
 
+// noInvoice has the field by which we recognise the errors of the driver.
+type noInvoice struct{ Number int }
+
+func (noInvoice) Error() string { return "no such invoice" }
+
+func TestAnErrorThatLooksLikeADeadlockFencesTheFormerHolderOut(t *testing.T) {
+	t.Parallel()
+	s, _ := notes(t)
+	db := dial(t, s.DSN())
+	require.ErrorIs(t, mysql.WithFence(long(t), db, "n", 2, func(*sql.Tx) error { return noInvoice{1213} }), noInvoice{1213})
+	require.ErrorIs(t, mysql.WithFence(long(t), db, "n", 1, note("late")), fencelock.ErrStale)
+}
+
 // A function may give up on a goroutine that still writes, for example after a timeout.
 func TestAWriteAfterTheErrorOfTheFunctionIsNotCommitted(t *testing.T) {
 	t.Parallel()
