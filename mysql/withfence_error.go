@@ -71,5 +71,5 @@ func (g admitStep) admissionLost(ctx context.Context, fnErr, cause error) error 
 // say that a statement has not run to its end.
 func isAnswer(err error) bool {
 	return !isRetryable(err) && !isGroupConflict(err) && !isReadOnly(err) && !saysConnectionEnded(err) &&
-		!errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
+		number(err) != errBigPacket && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
 }
