@@ -29,6 +29,7 @@ const (
 //   - DialerRetries is 1.
 //   - ConnMaxIdleTime is 12 s, because a renewal has no time to try many connections that have died
 //     silently. That assumes a TTL of 30 s or more. For a shorter one, set two fifths of the TTL.
+//     With a longer one, a Locker renews every 10 s, so that it needs no new connection.
 //   - ClusterStateReloadInterval is 5 s.
 //
 // Behind Sentinel, each dial may take four fifths of DialTimeout, so that the rest is left for

@@ -48,3 +48,17 @@ func TestAnExpiryDoesNotNameAFailureThatARenewalHasFollowed(t *testing.T) {
 		require.Equal(t, &fencelock.LostError{Name: "a", Token: k.Token(), Reason: fencelock.Expired}, k.Err())
 	})
 }
+
+func TestARenewalComesBeforeTheClientClosesItsIdleConnection(t *testing.T) {
+	for limit, renewals := range map[time.Duration]int{
+		0: 1, time.Hour: 1, 48 * time.Second: 1, 12 * time.Second: 4, time.Millisecond: 4,
+	} {
+		bubble(t, func(t *testing.T, s *server, l *Locker) {
+			l.IdleLimit = limit
+			k := acquire(t, l, "a", fencelock.TTL(2*time.Minute))
+			time.Sleep(41 * time.Second)
+			require.Equal(t, renewals, s.count("renew"), limit)
+			free(t, k)
+		})
+	}
+}

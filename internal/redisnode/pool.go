@@ -6,6 +6,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"time"
 	"weak"
 
 	"github.com/redis/go-redis/v9"
@@ -88,4 +89,16 @@ func (n *Node) CheckPool() error {
 		return errOneConnection
 	}
 	return nil
+}
+
+// IdleLimit returns how long the client keeps an idle connection. It is not positive if there is no
+// limit, or if a wrapper hides it.
+func (n *Node) IdleLimit() time.Duration {
+	switch c := n.client.(type) {
+	case singleClient:
+		return c.Options().ConnMaxIdleTime
+	case interface{ Options() *redis.ClusterOptions }:
+		return c.Options().ConnMaxIdleTime
+	}
+	return 0
 }
