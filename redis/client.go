@@ -6,6 +6,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
 // What NewClient fills in. internal/test/torture/failover tests these values while a host vanishes.
@@ -31,6 +32,8 @@ const (
 //     silently. That assumes a TTL of 30 s or more. For a shorter one, set two fifths of the TTL.
 //     With a longer one, a Locker renews every 10 s, so that it needs no new connection.
 //   - ClusterStateReloadInterval is 5 s.
+//   - For one server, the EndpointType of MaintNotificationsConfig is "none", because go-redis
+//     would wait for DNS to choose one. After a notice of maintenance, it dials Addr again.
 //
 // Behind Sentinel, each dial may take four fifths of DialTimeout, so that the rest is left for
 // turning to another sentinel. That includes your own Dialer, which must heed its ctx. As always in
@@ -66,6 +69,12 @@ func newUniversalClient(o *goredis.UniversalOptions) goredis.UniversalClient {
 func newSingleClient(o *goredis.Options) goredis.UniversalClient {
 	o.DialerRetries = cmp.Or(o.DialerRetries, dialAttempts)
 	o.ConnMaxIdleTime = cmp.Or(o.ConnMaxIdleTime, maxIdleTime)
+	var notices maintnotifications.Config
+	if o.MaintNotificationsConfig != nil {
+		notices = *o.MaintNotificationsConfig
+	}
+	notices.EndpointType = cmp.Or(notices.EndpointType, maintnotifications.EndpointTypeNone)
+	o.MaintNotificationsConfig = &notices
 	return goredis.NewClient(o)
 }
 

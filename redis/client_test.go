@@ -10,6 +10,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock/internal/test/testserver"
@@ -53,6 +54,25 @@ func TestNewClientFillsInOnlyWhatIsZero(t *testing.T) {
 	require.Equal(t, settings{2, -1, time.Hour}, of(redis.NewClient(&goredis.ClusterOptions{
 		DialerRetries: 2, ConnMaxIdleTime: -1, ClusterStateReloadInterval: time.Hour,
 	})))
+}
+
+// go-redis looks the host up unless it is given the type of endpoint.
+func TestNewClientLeavesGoRedisNoEndpointToDetect(t *testing.T) {
+	t.Parallel()
+	of := func(given *maintnotifications.Config) *maintnotifications.Config {
+		o := goredis.UniversalOptions{Addrs: []string{"localhost:1"}, MaintNotificationsConfig: given}
+		return closing(t, redis.NewClient(&o)).(*goredis.Client).Options().MaintNotificationsConfig
+	}
+	require.Equal(t, maintnotifications.EndpointTypeNone, of(nil).EndpointType)
+	require.Equal(t, maintnotifications.ModeAuto, of(nil).Mode)
+
+	given := maintnotifications.Config{RelaxedTimeout: time.Hour}
+	require.Equal(t, maintnotifications.EndpointTypeNone, of(&given).EndpointType)
+	require.Equal(t, time.Hour, of(&given).RelaxedTimeout)
+	require.Equal(t, maintnotifications.Config{RelaxedTimeout: time.Hour}, given)
+
+	given.EndpointType = maintnotifications.EndpointTypeExternalIP
+	require.Equal(t, given.EndpointType, of(&given).EndpointType)
 }
 
 func TestNewClientLeavesTheOptionsAlone(t *testing.T) {
