@@ -3,6 +3,7 @@ package redis_test
 import (
 	"context"
 	"net"
+	"sync"
 	"testing"
 	"time"
 
@@ -76,6 +77,25 @@ func TestIdleConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "1", primary.Do("GET", "data"))
 	})
+}
+
+func TestIdlePipelineConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
+	t.Parallel()
+	pair := testserver.RedisPair(t)
+	address := testserver.NewProxy(t, pair.Primary.Addr())
+	client := dial(t, address.Addr(), func(o *goredis.Options) { o.PipelinePoolSize = 20 })
+	var pipelines sync.WaitGroup
+	for range 20 {
+		pipelines.Go(func() {
+			pipe := client.Pipeline()
+			pipe.BLPop(long(t), time.Second, "nothing")
+			_, _ = pipe.Exec(long(t))
+		})
+	}
+	pipelines.Wait()
+	pair.Primary.FailOver(pair.Replica)
+	address.RetargetNew(pair.Replica.Addr())
+	cycle(t, open(t, client, redis.MinReplicas(1, time.Second)), "n")
 }
 
 func TestAnAddressOfAReplicaFailsAfterOnePassThroughThePool(t *testing.T) {
