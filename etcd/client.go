@@ -2,6 +2,9 @@ package etcd
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -19,8 +22,9 @@ import (
 //
 // Leave config.Context nil. If it ends, as on a signal, the Locker loses all its locks.
 //
-// If the client has a password, leave etcd's learners out of Endpoints. A learner refuses logins,
-// and can make you lose held locks.
+// If the client has a password, NewClient logs in, and gives up after DialTimeout, or 10 s if that
+// is zero. Leave etcd's learners out of Endpoints then. A learner refuses logins, and can make you
+// lose held locks.
 func NewClient(config clientv3.Config) (*clientv3.Client, error) {
 	config.DialKeepAliveTime = cmp.Or(config.DialKeepAliveTime, 10*time.Second) // gRPC's minimum
 	config.DialKeepAliveTimeout = cmp.Or(config.DialKeepAliveTimeout, 2*time.Second)
@@ -30,5 +34,14 @@ func NewClient(config clientv3.Config) (*clientv3.Client, error) {
 	reconnect.Backoff.MaxDelay = 2 * time.Second // by default, up to two minutes
 	ours := []grpc.DialOption{grpc.WithConnectParams(reconnect)}
 	config.DialOptions = append(ours, config.DialOptions...) // a later option wins
-	return clientv3.New(config)
+
+	if config.Password != "" { // by default, the login waits for a member forever, and logs nothing
+		config.DialTimeout = cmp.Or(config.DialTimeout, 10*time.Second)
+	}
+	client, err := clientv3.New(config)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, fmt.Errorf("fencelock: etcd.NewClient: no member of %q has answered in time; "+
+			"check the addresses and TLS: %w", config.Endpoints, err)
+	}
+	return client, err
 }

@@ -43,6 +43,24 @@ func TestNewClientKeepsTheLoginAndTheDialer(t *testing.T) {
 	require.Nil(t, options[1], "the caller's slice is not appended to")
 }
 
+func TestNewClientGivesUpALoginThatNoMemberAnswers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		refuse := grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+			return nil, syscall.ECONNREFUSED
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // ends a login that hangs
+		defer cancel()
+		_, err := etcd.NewClient(clientv3.Config{
+			Endpoints: []string{"127.0.0.1:1"}, Logger: zap.NewNop(), // refuse dials nothing
+			Username: "app", Password: "secret", DialOptions: []grpc.DialOption{refuse}, Context: ctx,
+		})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, `no member of ["127.0.0.1:1"] has answered in time`)
+		require.NoError(t, ctx.Err(), "the limit was ours")
+	})
+}
+
 func TestNewClientKeepsDialingThroughALongOutage(t *testing.T) {
 	t.Parallel()
 	own := grpc.WithConnectParams(grpc.ConnectParams{
