@@ -3,10 +3,13 @@
 package main
 
 import (
-	"cmp"
+	"encoding/binary"
 	"errors"
+	"io"
 	"os"
+	"os/signal"
 	"runtime"
+	"slices"
 	"strconv"
 	"time"
 
@@ -20,11 +23,9 @@ const (
 	// ends a moment after the program, and must not cause a mail from cron.
 	quietWait = time.Second
 
-	// keyWait is how long the guard waits for its own copy of a Ctrl-C that may have ended the program.
+	// keyWait is how long the guard waits for word of a signal, such as Ctrl-C, that may have reached
+	// the program directly and ended it.
 	keyWait = 200 * time.Millisecond
-
-	// holdWait is how long the guard keeps pipes open for a program that survives a signal.
-	holdWait = time.Second
 
 	// No event tells us when a process becomes a daemon, so the guard polls the table of processes.
 	// It does so less often once it has named the leftovers, and at most every minPoll.
@@ -34,26 +35,34 @@ const (
 // guard is the state of the process that is between fencelock and the program; see job.go.
 type guard struct {
 	*program
-	socket int
+	socket *os.File
 	grace  time.Duration
 
-	commands <-chan byte      // from fencelock
-	shared   <-chan os.Signal // our own signals if the program is in our group, and otherwise nil
+	orders   <-chan order     // from fencelock
 	children <-chan child     // nil when none is left
 	kill     <-chan time.Time // fires when the time of --grace is over
+	expiry   <-chan time.Time // fires when the lock expires, as far as fencelock has told us
 
-	killed bool // the job has had its KILL
-	lost   bool // the lock is gone
+	paused []int     // the processes that we have frozen at expiry
+	nameAt time.Time // when fencelock gets the names of the leftovers
+	named  bool      // it has them
+	killed bool      // the job has had its KILL
+	lost   bool      // the lock is gone
+
+	// abandoned is set by TERM or HUP to the group, as from timeout or a closed terminal. That has
+	// hit every pipeline already, and nobody may be left to send a further signal.
+	abandoned bool
 }
 
 // runGuard is the main function of the guard. It returns the exit code of the program.
 func runGuard(args []string) int {
 	runtime.LockOSThread() // dieWithParent kills the program when the thread that has started it ends
-	socket, err := strconv.Atoi(args[0])
+	fd, err := strconv.Atoi(args[0])
 	if err != nil {
 		panic(err)
 	}
-	unix.CloseOnExec(socket)
+	unix.CloseOnExec(fd)
+	socket := os.NewFile(uintptr(fd), "fencelock")
 	grace, err := time.ParseDuration(args[1])
 	if err != nil {
 		panic(err)
@@ -62,46 +71,38 @@ func runGuard(args []string) int {
 	setProcessName("lock-guard")
 	adoptOrphans()
 	terminal := openTerminal()
-	signals := catch(terminal) // the guard must outlive the program
+	catch(terminal)                                      // the guard must outlive the program
+	signal.Notify(make(chan os.Signal, 1), unix.SIGTSTP) // and keep the deadline after Ctrl-Z
 	p, err := startProgram(args[2:], !terminal.exists())
 	if err != nil {
-		_, _ = unix.Write(socket, []byte(cannotStart+err.Error()))
+		_, _ = socket.WriteString(cannotStart + err.Error() + endOfMessage)
 		f, _ := errors.AsType[failure](err)
 		return f.code
 	}
-	g := &guard{program: p, socket: socket, grace: grace, commands: readCommands(socket), children: reapAll()}
-	if terminal.exists() {
-		g.shared = signals
-	}
-
+	g := &guard{program: p, socket: socket, grace: grace, orders: readOrders(socket), children: reapAll()}
 	for !g.hasEnded && !g.givesUp() {
 		g.handleEvent(nil)
-		g.awaitEndWhileHoldingPipes()
 	}
-	if terminal.exists() {
+	if terminal.exists() || g.status.Signaled() {
 		g.handleEvents(keyWait)
 	}
-	g.beginLinger()
+	g.interrupted = g.interrupted || g.status.Signal() == unix.SIGHUP
+	g.mayLeaveDaemons = !g.interrupted && !g.stopped && !g.status.Signaled()
+	if g.status.Signal() == unix.SIGTERM && !g.interrupted && !g.stopped { // it did not come from us
+		g.terminateHeir(false)
+	}
 	g.awaitLeftovers()
 	return exitCode(g.status)
 }
 
-// awaitEndWhileHoldingPipes gives a program that has had a signal the time holdWait to end. One that
-// keeps running may rely on SIGPIPE, so we let go of its pipes then.
-func (g *guard) awaitEndWhileHoldingPipes() {
-	for end := time.Now().Add(holdWait); len(g.held) > 0 && !g.hasEnded; {
-		g.handleEvent(time.After(time.Until(end)))
-		if !g.hasEnded && time.Now().After(end) {
-			g.held.close()
-		}
-	}
-}
-
-// awaitLeftovers returns when the rest of the job has ended. fencelock sets the limit: once we have
-// named the leftovers, it sends stopAll when the time of --linger is over.
+// awaitLeftovers returns when the rest of the job has ended.
+//
+// After a signal, the leftovers finish their work as they would without us, and --linger does not
+// count. No signal is safe for a pipeline: its reader may commit half of its input, or its writer
+// may lose its state.
 func (g *guard) awaitLeftovers() {
-	var began time.Time // after the first signals, however long the first look has taken
-	poll := fastPoll
+	g.nameAt = time.Now().Add(quietWait)
+	endedByItself := !g.interrupted
 	for g.handleEvents(minPoll); !g.givesUp(); g.handleEvents(minPoll) {
 		if g.children == nil && g.mayLeaveDaemons { // the usual case needs no look at all processes
 			return
@@ -110,18 +111,28 @@ func (g *guard) awaitLeftovers() {
 		if len(left) == 0 {
 			return
 		}
-		pause := poll
-		if g.interrupted && !g.stopped && g.terminateOrphans(left) {
-			pause = fastPoll // more of them may be due
-		}
-		began = cmp.Or(began, time.Now())
 		inGrace := g.stopped && !g.killed
-		if poll == fastPoll && !inGrace && time.Since(began) >= quietWait {
-			_, _ = unix.Write(g.socket, []byte(waitsFor+nameOrphans(left)))
+		if !g.named && !inGrace && time.Now().After(g.nameAt) {
+			g.name(left, endedByItself || g.abandoned)
+		}
+		poll := fastPoll
+		if g.named {
 			poll = slowPoll
 		}
-		g.handleEvent(time.After(pause))
+		g.handleEvent(time.After(poll))
 	}
+}
+
+func (g *guard) name(leftovers []process, limited bool) {
+	kind, names := waitsWithoutLimit, nameOrphans(leftovers)
+	if limited {
+		kind = waitsFor
+	}
+	if g.interrupted && g.kill == nil {
+		names += "; another signal stops them"
+	}
+	_, _ = g.socket.WriteString(kind + names + endOfMessage)
+	g.named = true
 }
 
 // givesUp reports whether the guard should no longer wait for processes that KILL has not ended.
@@ -138,20 +149,23 @@ func (g *guard) handleEvents(d time.Duration) {
 // handleEvent waits for one event, or for the timeout.
 func (g *guard) handleEvent(timeout <-chan time.Time) {
 	select {
-	case command, open := <-g.commands:
+	case o, open := <-g.orders:
 		if open {
-			g.obey(command)
+			g.obey(o.Command)
+			g.extend(o.Valid)
 		} else { // fencelock has died
 			g.lost = true
 			g.killAll()
 		}
-	case s := <-g.shared:
-		g.signalGroup(s.(unix.Signal))
 	case c, open := <-g.children:
 		if open {
 			g.childEnded(c)
 		} else {
 			g.children = nil
+		}
+	case <-g.expiry:
+		if !g.stopped {
+			g.paused = freeze(g.members)
 		}
 	case <-g.kill:
 		g.killAll()
@@ -159,41 +173,71 @@ func (g *guard) handleEvent(timeout <-chan time.Time) {
 	}
 }
 
+// extend notes for how long the lock is valid. At expiry we only pause the job, because we cannot
+// know that the lock is lost: word of a renewal may be late. fencelock decides that.
+func (g *guard) extend(valid time.Duration) {
+	g.expiry = time.After(valid)
+	if valid > 0 || g.stopped {
+		thaw(g.paused)
+		g.paused = nil
+	}
+}
+
 func (g *guard) obey(command byte) {
-	switch {
-	case command == stopAll:
+	switch command {
+	case heartbeat:
+	case stopAll:
 		g.stop()
-		g.kill = time.After(g.grace)
-	case command == lockLost:
+		g.beginGrace()
+	case stopLeftovers:
+		// A reader that survives TERM would commit half of its input, so a pipeline only gets KILL.
+		if !slices.ContainsFunc(g.members(), hasOwnInput) {
+			g.stop()
+		}
+		g.beginGrace()
+	case lockLost:
 		g.lost = true
-	case command&toGroup == 0:
-		g.signal(unix.Signal(command))
-	case g.shared == nil: // otherwise we have got that signal ourselves
-		g.signalGroup(unix.Signal(command &^ toGroup))
+	default:
+		g.passOn(unix.Signal(command&^toGroup), command&toGroup != 0)
+	}
+}
+
+func (g *guard) beginGrace() {
+	if g.kill == nil {
+		g.kill = time.After(g.grace)
+	}
+}
+
+func (g *guard) passOn(s unix.Signal, wholeGroup bool) {
+	if wholeGroup {
+		g.signalGroup(s)
+		g.abandoned = g.abandoned || s == unix.SIGTERM || s == unix.SIGHUP
+	} else {
+		g.signal(s)
+	}
+	switch {
+	case !slices.Contains(endingSignals, os.Signal(s)):
+	case s == unix.SIGHUP && !g.hasEnded: // a program that survives it has only reloaded
+	case !g.interrupted:
+		g.interrupted, g.named, g.nameAt = true, false, time.Now().Add(quietWait)
+	case g.named: // an earlier signal may only be a copy of the first, as from sudo
+		g.obey(stopLeftovers)
 	}
 }
 
 func (g *guard) killAll() {
-	killUntilGone(func() []int { return pids(g.members()) })
+	killUntilGone(g.members)
 	g.killed = true
 }
 
-// readCommands returns a channel that is closed when fencelock has closed its socket or has ended.
-func readCommands(socket int) <-chan byte {
-	commands := make(chan byte)
+// readOrders returns a channel that is closed when fencelock has closed its socket or has ended.
+func readOrders(socket io.Reader) <-chan order {
+	orders := make(chan order)
 	go func() {
-		defer close(commands)
-		for {
-			var command [1]byte
-			n, err := unix.Read(socket, command[:])
-			switch {
-			case err == unix.EINTR:
-			case n != 1:
-				return
-			default:
-				commands <- command[0]
-			}
+		defer close(orders)
+		for o := (order{}); binary.Read(socket, binary.NativeEndian, &o) == nil; {
+			orders <- o
 		}
 	}()
-	return commands
+	return orders
 }

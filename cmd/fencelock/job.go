@@ -3,14 +3,15 @@
 package main
 
 import (
+	"bufio"
+	"encoding/binary"
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/fencelock/fencelock"
 )
 
 // The program does not run directly below the process that holds the lock. Two more processes of
@@ -23,12 +24,24 @@ import (
 //
 // The guard makes sure that nothing goes on without the lock, even if somebody kills fencelock with
 // KILL. The two are connected by a pair of sockets. When fencelock ends, for whatever reason, the
-// kernel closes its socket, and the guard kills the program with everything below it.
+// kernel closes its socket, and the guard kills the program with everything below it. If
+// fencelock is only stopped, the guard pauses the job when the lock is about to expire.
 
-// Each byte that fencelock sends to the guard is a command: the number of a signal, or one of these.
+// An order is a message from fencelock to the guard.
+type order struct {
+	Command byte          // the number of a signal, or one of the following
+	Valid   time.Duration // of the lock
+}
+
 const (
+	// heartbeat only reports how long the lock is valid.
+	heartbeat = 0
+
 	// toGroup is added to the number of a signal that was sent to the process group of fencelock.
 	toGroup = 0x80
+
+	// stopLeftovers is stopAll, except that a pipeline gets no TERM.
+	stopLeftovers = 0xfd
 
 	// lockLost tells the guard not to wait for a process that survives KILL, as one of another user
 	// does. There is no lock left to keep for it.
@@ -38,32 +51,43 @@ const (
 	stopAll = 0xff
 )
 
-// The guard sends at most one message, which begins with one of these.
+// The guard's messages begin with one of these letters.
 const (
-	cannotStart = "E" // and the reason
-	waitsFor    = "W" // and the names of the processes that the program has left
+	cannotStart       = "E" // and the reason
+	waitsFor          = "W" // and the names of the processes that the program has left
+	waitsWithoutLimit = "U" // the same, if --linger does not count for them
+
+	endOfMessage = "\x00"
 )
+
+// leftovers are the processes that the program has left.
+type leftovers struct {
+	names   string
+	limited bool // by --linger
+}
 
 // job is a running program, as the process that holds the lock sees it.
 type job struct {
-	socket    int                       // connected to the guard
+	lock      fencelock.Lock
+	socket    *os.File                  // connected to the guard
 	ended     <-chan syscall.WaitStatus // how the guard has ended; its exit code is that of the program
-	leftovers chan string               // gets their names if they outlive the program by quietWait
+	leftovers chan leftovers            // gets them if they outlive the program by quietWait
 	failed    chan string               // see startError
 	others    []int                     // processes below this one that do not belong to the job
 	witness   *witness
 }
 
 // startJob starts a program that has our input and outputs. If the program has to be stopped, it has the time grace to end.
-func startJob(terminal terminal, grace time.Duration, argv, env []string) (_ *job, err error) {
+func startJob(lock fencelock.Lock, terminal terminal, grace time.Duration, argv, env []string) (_ *job, err error) {
 	self, err := executable()
 	if err != nil {
 		return nil, err
 	}
 	adoptOrphans()
-	j := &job{leftovers: make(chan string, 1), failed: make(chan string, 1)}
+	// The guard names the leftovers again if the first signal comes later.
+	j := &job{lock: lock, leftovers: make(chan leftovers, 2), failed: make(chan string, 1)}
 	if _, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil); err != syscall.ECHILD {
-		j.others = descendants() // a shell script had started them before it replaced itself by fencelock
+		j.others = pids(descendants()) // a shell script had started them before it replaced itself by fencelock
 	}
 	// The witness comes first, so that it does not inherit the guard's socket.
 	if j.witness, err = startWitness(self, env); err != nil {
@@ -90,30 +114,37 @@ func startJob(terminal terminal, grace time.Duration, argv, env []string) (_ *jo
 		_ = syscall.Close(sockets[1])
 		return nil, fmt.Errorf("cannot start %s: %w", self, err)
 	}
-	j.socket, j.ended = sockets[1], reap(pid)
+	j.socket, j.ended = os.NewFile(uintptr(sockets[1]), guardName), reap(pid)
+	j.send(heartbeat)
 	go j.listen() // ends with the guard
 	return j, nil
 }
 
-// listen reads the guard's message.
+// listen reads the guard's messages.
 func (j *job) listen() {
 	defer close(j.failed)
-	buffer := make([]byte, 8192)
-	n, _ := unix.Read(j.socket, buffer)
-	message := string(buffer[:max(n, 0)])
-	if names, ok := strings.CutPrefix(message, waitsFor); ok {
-		j.leftovers <- names
-	} else if reason, ok := strings.CutPrefix(message, cannotStart); ok {
-		j.failed <- reason
+	for messages := bufio.NewReader(j.socket); ; {
+		message, err := messages.ReadString(endOfMessage[0])
+		if err != nil {
+			return
+		}
+		if kind, text := message[:1], message[1:len(message)-1]; kind == cannotStart {
+			j.failed <- text
+		} else {
+			j.leftovers <- leftovers{text, kind == waitsFor}
+		}
 	}
 }
 
-// forward passes signals on to the guard until stop is called, which also ends the witness.
+// forward sends signals and heartbeats to the guard until stop, which also ends the witness.
 func (j *job) forward(signals <-chan os.Signal) (stop func()) {
 	done := make(chan struct{})
+	beat := time.Tick(min(max(j.lock.Valid()/10, time.Millisecond), time.Second))
 	go func() {
 		for {
 			select {
+			case <-beat:
+				j.send(heartbeat)
 			case s := <-signals:
 				for _, command := range j.witness.commands(s, signals) {
 					j.send(command)
@@ -130,7 +161,9 @@ func (j *job) forward(signals <-chan os.Signal) (stop func()) {
 }
 
 // send fails only if the guard has ended.
-func (j *job) send(command byte) { _, _ = syscall.Write(j.socket, []byte{command}) }
+func (j *job) send(command byte) {
+	_ = binary.Write(j.socket, binary.NativeEndian, order{command, j.lock.Valid()})
+}
 
 // startError returns the reason why the guard could not start the program, or "" if it did. It must not be called before
 // the guard has ended.
@@ -140,7 +173,7 @@ func (j *job) startError() string { return <-j.failed }
 // what the guard can no longer kill.
 func (j *job) exitCode(guard syscall.WaitStatus) int {
 	if guard.Signaled() {
-		killUntilGone(func() []int { return descendants(j.others...) })
+		killUntilGone(func() []process { return descendants(j.others...) })
 	}
 	return exitCode(guard)
 }

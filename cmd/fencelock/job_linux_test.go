@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -73,24 +75,16 @@ func TestAJobSeesOneLock(t *testing.T) {
 	require.Equal(t, []string{"x"}, names)
 }
 
-// cleaner is a script that waits for a child. After TERM, the child works on for half a second. Then it prints its pid,
-// and ends only if somebody kills it.
-const cleaner = `(exec 2>/dev/null; trap 'echo told; n=0' TERM; n=-600; echo ready
-	while [ $n -lt 5 ]; do sleep 0.1; n=$((n+1)); done
-	sh -c 'echo cleaned up by $PPID'; exec sleep 60); true`
-
-// TERM ends a shell at once, although the program that it has called still cleans up.
+// TERM ends a shell at once, although the program that it has called is still working.
 func TestTheLockIsHeldUntilEverythingHasEndedAfterASignal(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)
-	c := p.fence(append([]string{"run", "--grace", "1h"}, script(cleaner)...)...)
-	require.Equal(t, "ready", c.line())
+	c := p.job(`sh -c 'trap "" TERM; echo $$; exec sleep 60'; true`)
+	pid := number(t, c.line())
 	c.signal(syscall.SIGTERM)
-	require.Equal(t, "told", c.line())
-	pid, ok := strings.CutPrefix(c.line(), "cleaned up by ")
-	require.True(t, ok, "many programs take a second TERM as an order to end at once")
+	c.says("the lock stays")
 	require.True(t, p.status().Held)
-	require.NoError(t, syscall.Kill(number(t, pid), syscall.SIGKILL))
+	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 	code, _, _ := c.wait()
 	require.Equal(t, 128+15, code)
 	require.False(t, p.status().Held)
@@ -105,7 +99,7 @@ func TestNothingOutlivesAProgramThatASignalHasEnded(t *testing.T) {
 				(trap '' TERM USR1 HUP; sh -c 'echo $PPID'; exec sleep 60 >/dev/null 2>&1) & wait`,
 				"--linger", "1s", "--grace", "200ms")
 			pid := number(t, c.line())
-			c.signal(s)
+			c.signalGroup(s)
 			code, _, _ := c.wait()
 			require.Equal(t, exitMaxHold, code)
 			require.False(t, running(pid))
@@ -237,4 +231,42 @@ func TestOrphansAreCollected(t *testing.T) {
 	c.signal(syscall.SIGUSR1)
 	code, _, _ := c.wait()
 	require.Equal(t, 7, code)
+}
+
+// Word of a renewal can reach the guard after the deadline that it knows.
+func TestALateRenewalOnlyPausesTheJob(t *testing.T) {
+	t.Parallel()
+	self, err := os.Executable()
+	require.NoError(t, err)
+	sockets, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	require.NoError(t, err)
+	ours, theirs := os.NewFile(uintptr(sockets[0]), "ours"), os.NewFile(uintptr(sockets[1]), "theirs")
+	guard := &exec.Cmd{
+		Path: self, Args: []string{guardName, "3", "1ms", "sh", "-c", "echo $$; exec sleep 60"},
+		Env: append(os.Environ(), mainEnv+"=1"), ExtraFiles: []*os.File{theirs},
+	}
+	out, err := guard.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, guard.Start())
+	defer func() { _, _, _ = ours.Close(), theirs.Close(), guard.Wait() }()
+	var pid int
+	_, err = fmt.Fscan(out, &pid)
+	require.NoError(t, err)
+
+	require.NoError(t, binary.Write(ours, binary.NativeEndian, order{heartbeat, time.Millisecond}))
+	testlock.Eventually(t, func() bool { return stopped(pid) }, "it is paused")
+	require.NoError(t, binary.Write(ours, binary.NativeEndian, order{heartbeat, time.Hour}))
+	testlock.Eventually(t, func() bool { return !stopped(pid) }, "it continues")
+	require.True(t, running(pid))
+}
+
+func TestTheJobPausesAtExpiryWhileFencelockIsStopped(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).job(`echo $$; exec sleep 60`, "--ttl", shortTTL)
+	pid := number(t, c.line())
+	c.signal(syscall.SIGSTOP)
+	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
+	c.signal(syscall.SIGCONT)
+	code, _, _ := c.wait()
+	require.Equal(t, exitLost, code)
 }

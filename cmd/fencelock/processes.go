@@ -5,6 +5,7 @@ package main
 import (
 	"errors"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -13,20 +14,15 @@ import (
 
 // process is a row of the system's table of processes.
 type process struct {
-	pid, parent, group int
-	name               string
-	ignores, handles   signalSet
-	detached           bool // from this process, as by setsid or nohup
-	zombie             bool
+	pid, parent, group, session int
+	name                        string
+	ignoresHUP, handlesTERM     bool
+	detached                    bool // from this process, as by setsid or nohup
+	stopped, zombie             bool
 }
 
 // isOrphan reports whether q is our child. Apart from the program, the guard has only adopted ones.
 func (q process) isOrphan() bool { return q.parent == os.Getpid() }
-
-// signalSet has a bit for each signal up to 31.
-type signalSet uint32
-
-func (set signalSet) has(s unix.Signal) bool { return set&(1<<(s-1)) != 0 }
 
 // pids returns the pids of the processes that still run.
 func pids(processes []process) (running []int) {
@@ -38,15 +34,10 @@ func pids(processes []process) (running []int) {
 	return running
 }
 
-// descendants returns the running processes below this one, except those given and their own.
-func descendants(except ...int) []int {
+// descendants returns the processes below this one, except those given and their own.
+func descendants(except ...int) []process {
 	table, _ := processesBelow(except...)
-	return pids(table)
-}
-
-func terminate(pid int) {
-	_ = unix.Kill(pid, unix.SIGTERM)
-	_ = unix.Kill(pid, unix.SIGCONT) // a stopped process gets the first signal only now
+	return table
 }
 
 // send sends a signal to processes and reports whether it has reached any of them.
@@ -57,10 +48,30 @@ func send(pids []int, s syscall.Signal) (reached bool) {
 	return reached
 }
 
-// killUntilGone repeats KILL, because a process can start others at the same moment. It gives up
-// after ten seconds: what is left then hangs inside the kernel and ends when it leaves it.
-func killUntilGone(all func() []int) {
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end) && sendTogether(all(), syscall.SIGKILL); {
+// freeze stops all processes, and returns their pids. If we signalled running processes one by one,
+// the reader of a pipe could take the death of its writer for the end of its input, and commit half
+// a dump. A process that hangs inside the kernel does not stop, so the wait has a bound.
+func freeze(all func() []process) []int {
+	for end := time.Now().Add(200 * time.Millisecond); ; time.Sleep(time.Millisecond) {
+		table := all()
+		running := slices.DeleteFunc(slices.Clone(table), func(q process) bool { return q.stopped })
+		if !send(pids(running), syscall.SIGSTOP) || time.Now().After(end) {
+			return pids(table)
+		}
+	}
+}
+
+// thaw undoes freeze. Children come first, because a parent such as su must not find one stopped.
+func thaw(pids []int) {
+	for _, pid := range slices.Backward(pids) {
+		_ = syscall.Kill(pid, syscall.SIGCONT)
+	}
+}
+
+// killUntilGone repeats KILL until no process is left. It gives up after ten seconds: what is left
+// then hangs inside the kernel and ends when it leaves it.
+func killUntilGone(all func() []process) {
+	for end := time.Now().Add(10 * time.Second); time.Now().Before(end) && send(freeze(all), syscall.SIGKILL); {
 		time.Sleep(20 * time.Millisecond)
 	}
 }

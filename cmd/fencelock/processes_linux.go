@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -41,11 +40,8 @@ func (t terminal) foregroundGroup() (int, error) {
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
 // processesBelow returns the processes below this one, except those given and their descendants. It
-// reports whether /proc shows them: it may be missing, or belong to another PID namespace.
-//
-// The order is that in which to signal them. A script comes before its children, or it could start
-// its next command. Among siblings the highest pid comes first, with all below it. In a pipeline
-// that is the reader, which could otherwise take the death of its writer for the end of its input.
+// reports whether /proc shows them: it may be missing, or belong to another PID namespace. Each
+// process comes before its children.
 func processesBelow(except ...int) (found []process, known bool) {
 	self := os.Getpid()
 	if link, err := os.Readlink("/proc/self"); err != nil || link != strconv.Itoa(self) {
@@ -57,13 +53,10 @@ func processesBelow(except ...int) (found []process, known bool) {
 	files, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, file := range files {
 		text, _ := os.ReadFile(file)
-		if q, session, ok := parseStat(string(text)); ok && !slices.Contains(except, q.pid) {
-			q.detached = session != ownSession || q.ignores.has(unix.SIGHUP) && !underNohup
+		if q, ok := parseStat(string(text)); ok && !slices.Contains(except, q.pid) {
+			q.detached = q.session != ownSession || q.ignoresHUP && !underNohup
 			children[q.parent] = append(children[q.parent], q)
 		}
-	}
-	for _, siblings := range children {
-		slices.SortFunc(siblings, func(a, b process) int { return b.pid - a.pid })
 	}
 	return appendBelow(nil, self, children), true
 }
@@ -78,43 +71,24 @@ func appendBelow(found []process, pid int, children map[int][]process) []process
 
 // parseStat reads "PID (NAME) STATE PARENT ...", where the name may contain spaces and parentheses.
 // The text is empty if the process has just ended.
-func parseStat(text string) (_ process, session int, ok bool) {
+func parseStat(text string) (_ process, ok bool) {
 	// These are the numbers of the fields in proc_pid_stat(5).
-	const state, parent, group, sid, threads, sigignore, sigcatch = 3, 4, 5, 6, 20, 33, 34
+	const state, parent, group, session, threads, sigignore, sigcatch = 3, 4, 5, 6, 20, 33, 34
 	pid, rest, _ := strings.Cut(text, " (")
 	name, rest, ok := strings.CutLast(rest, ")")
-	if !ok {
-		return process{}, 0, false
-	}
 	fields := append([]string{pid, name}, strings.Fields(rest)...)
-	if len(fields) < sigcatch {
-		return process{}, 0, false
+	if !ok || len(fields) < sigcatch {
+		return process{}, false
 	}
 	number := func(field int) int {
 		n, _ := strconv.Atoi(fields[field-1])
 		return n
 	}
 	return process{
-		pid: number(1), name: name, parent: number(parent), group: number(group),
-		ignores: signalSet(number(sigignore)), handles: signalSet(number(sigcatch)),
-		zombie: fields[state-1] == "Z" && number(threads) <= 1, // the state is the main thread's
-	}, number(sid), true
-}
-
-// pipesOf returns the pipes of a process. A name is a path, or has the form "pipe:[4711]".
-func pipesOf(pid int) (ends []pipeEnd) {
-	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
-	for _, link := range links {
-		name, _ := os.Readlink(link)
-		if strings.HasPrefix(name, "socket:") { // a server can have thousands
-			continue
-		}
-		var file unix.Statx_t // stat(2) would hang on a file whose NFS server is down
-		_ = unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file)
-		info, err := os.Lstat(link) // the link's permissions are the descriptor's access mode
-		if err == nil && (strings.HasPrefix(name, "pipe:") || file.Mode&unix.S_IFMT == unix.S_IFIFO) {
-			ends = append(ends, pipeEnd{name, link, info.Mode()&unix.S_IWUSR != 0, filepath.Base(link) == "1"})
-		}
-	}
-	return ends
+		pid: number(1), name: name, parent: number(parent), group: number(group), session: number(session),
+		ignoresHUP:  number(sigignore)&(1<<(unix.SIGHUP-1)) != 0,
+		handlesTERM: number(sigcatch)&(1<<(unix.SIGTERM-1)) != 0,
+		stopped:     strings.EqualFold(fields[state-1], "T"),
+		zombie:      fields[state-1] == "Z" && number(threads) <= 1, // the state is the main thread's
+	}, true
 }

@@ -22,5 +22,3 @@ func (t terminal) foregroundGroup() (int, error) { return unix.IoctlGetInt(int(t
 func setProcessName(string) {}
 
 func processesBelow(...int) (found []process, known bool) { return nil, false }
-
-func pipesOf(int) []pipeEnd { return nil }

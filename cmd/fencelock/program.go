@@ -5,7 +5,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -22,19 +21,11 @@ type program struct {
 	hasEnded bool               // its pid may belong to another process
 	status   syscall.WaitStatus // how it has ended
 
-	lingers         bool // it has ended, and signals are now meant for what it has left
-	mayLeaveDaemons bool // it has ended by itself
-	interrupted     bool // a signal has asked the job to end, so each orphan gets TERM
-	stopped         bool // the whole job has had TERM from us
-
-	// Many programs take a second signal as an order to exit without cleaning up. So the processes
-	// that may be handling the latest signal get no TERM when they become orphans. The value is the
-	// pid of the parent that may have passed the signal on, or 0.
-	handling map[int]int
-
-	doomed []int // the members at the time of stop, which cannot become daemons any more
-
-	held heldPipes // the branches of the job's pipework, from a signal until their readers have ended
+	interrupted     bool  // a signal has asked it to end
+	told            int   // the process that has had a TERM to fencelock, while it runs
+	stopped         bool  // the whole job has had TERM from us
+	mayLeaveDaemons bool  // it has ended by itself
+	doomed          []int // the members at the time of stop, which cannot become daemons any more
 }
 
 func startProgram(argv []string, ownGroup bool) (*program, error) {
@@ -44,46 +35,52 @@ func startProgram(argv []string, ownGroup bool) (*program, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &program{pid: pid, ownGroup: ownGroup, handling: map[int]int{}, held: heldPipes{}}, nil
+	return &program{pid: pid, ownGroup: ownGroup}, nil
 }
 
 // signal passes on a signal that was sent to fencelock alone. It spares the program's children,
 // which the program may need to shut down, as Terraform needs its providers.
 func (p *program) signal(s unix.Signal) {
-	if p.interrupt(s) && !p.hasEnded {
-		members := p.members()
-		p.expectRelay(p.pid, members)
-		p.held.preventSIGPIPE(newPipework(members).branches) // as for out=$(./backup.sh 2>&1)
-	}
-	if !p.hasEnded {
+	switch {
+	case !p.hasEnded:
 		_ = unix.Kill(p.pid, s)
+		if s == unix.SIGTERM {
+			p.told = p.pid
+		}
+	case s == unix.SIGTERM && p.told == 0 && !p.interrupted && !p.stopped:
+		p.terminateHeir(false)
 	}
+}
+
+// terminateHeir treats a script that TERM has ended as if it had started its command with exec.
+// That is safe only for a single command without a pipeline, because no reader in the job can then
+// outlive its writer. A script that has handled TERM may have passed it on, and many programs take
+// a second one as an order to exit without cleaning up.
+func (p *program) terminateHeir(scriptHandledTERM bool) {
+	members := p.leftovers()
+	heirs := slices.DeleteFunc(slices.Clone(members), func(q process) bool { return !q.isOrphan() })
+	if len(heirs) != 1 || slices.ContainsFunc(members, hasOwnInput) {
+		return
+	}
+	if !scriptHandledTERM || !heirs[0].handlesTERM {
+		p.told = heirs[0].pid
+		_ = unix.Kill(p.told, unix.SIGTERM)
+	}
+}
+
+// hasOwnInput reports whether the standard input of q may come from another process of the job.
+func hasOwnInput(q process) bool {
+	ours, _ := os.Readlink("/proc/self/fd/0")
+	input, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/0", q.pid))
+	return q.pid > 0 && input != ours && input != os.DevNull // a group gets its TERM in one step
 }
 
 // signalGroup passes on a signal that was sent to the process group of fencelock.
 func (p *program) signalGroup(s unix.Signal) {
 	own, _ := unix.Getpgid(0)
-	group := p.group()
-	members := p.members()
-	inGroup := slices.DeleteFunc(slices.Clone(members), func(q process) bool { return q.group != group })
-	if p.interrupt(s) {
-		p.expectRelay(p.pid, members)
-		for _, q := range inGroup {
-			switch {
-			case !q.ignores.has(s):
-				p.handling[q.pid] = 0
-			case !p.lingers && !p.status.Signaled() && q.isOrphan() && q.handles.has(unix.SIGTERM):
-				// A script's background ignores Ctrl-C. But the script has had that key before us,
-				// and may have sent TERM and ended by now.
-				p.handling[q.pid] = p.pid
-			}
-		}
-	}
-	switch {
+	switch group := p.group(); {
 	case group == own: // the kernel has delivered it
-	case p.hasEnded:
-		sendTogether(pids(inGroup), s)
-	default:
+	case !p.hasEnded || slices.ContainsFunc(p.members(), func(q process) bool { return q.group == group }):
 		_ = unix.Kill(-group, s)
 	}
 }
@@ -101,86 +98,23 @@ func (p *program) group() int {
 	return own
 }
 
-// interrupt reports whether s is a signal that ends programs, and takes note of it if so.
-func (p *program) interrupt(s unix.Signal) bool {
-	if !slices.Contains(endingSignals, os.Signal(s)) {
-		return false
-	}
-	if s != unix.SIGHUP || p.lingers { // a program that survives HUP has only reloaded
-		p.interrupted = true
-	}
-	clear(p.handling)
-	return true
-}
-
-// expectRelay notes that parent is about to get a signal, and may pass it on to its children. A
-// child without a handler would die of that, so it cannot get two.
-func (p *program) expectRelay(parent int, members []process) {
-	for _, q := range members {
-		if _, noted := p.handling[q.pid]; !noted && q.parent == parent && q.handles.has(unix.SIGTERM) {
-			p.handling[q.pid] = parent
-		}
-	}
-}
-
 func (p *program) childEnded(c child) {
 	if c.pid == p.pid && !p.hasEnded {
 		p.hasEnded, p.status = true, c.status
 	}
-	if c.status.Signaled() { // we take it that it had no chance to pass anything on
-		maps.DeleteFunc(p.handling, func(_, parent int) bool { return parent == c.pid })
+	if c.pid == p.told && !p.stopped {
+		p.told = 0
+		p.terminateHeir(!c.status.Signaled())
 	}
 }
 
-// beginLinger decides whether the program has ended by itself.
-func (p *program) beginLinger() {
-	p.lingers = true
-	p.interrupted = p.interrupted || p.status.Signaled()
-	p.mayLeaveDaemons = !p.interrupted && !p.stopped
-	if !p.interrupted || p.stopped { // terminateOrphans will not run
-		p.held.close()
-	}
-}
-
-// terminateOrphans sends one TERM to members whose parent has ended, and reports whether there were
-// any. It leaves their children to them, except those that read their output; see pipework.
-func (p *program) terminateOrphans(members []process) bool {
-	noted := func(q process) bool {
-		_, ok := p.handling[q.pid]
-		return ok
-	}
-	orphans := slices.DeleteFunc(slices.Clone(members), func(q process) bool {
-		return !q.isOrphan() || noted(q)
-	})
-	if len(orphans) == 0 && len(p.held) == 0 {
-		return false
-	}
-	pipes := newPipework(members)
-	p.held.closeExcept(pipes.branches)
-	due := pipes.withoutWriters(slices.DeleteFunc(pipes.withReadingChildren(orphans), noted))
-	if len(due) == 0 && !slices.ContainsFunc(members, noted) { // the pipes form a ring
-		due = orphans
-	}
-	if len(due) == 0 {
-		return false
-	}
-	p.held.preventSIGPIPE(pipes.branches)
-	for _, q := range due {
-		p.handling[q.pid] = 0
-		if q.isOrphan() || !q.diesOfTERM() { // childEnded does not learn how the others end
-			p.expectRelay(q.pid, members)
-		}
-		terminate(q.pid)
-	}
-	return true
-}
-
-// stop sends TERM to the whole job.
+// stop sends TERM to the whole job, once.
 func (p *program) stop() {
-	p.stopped, p.doomed = true, pids(p.members())
-	sendTogether(p.doomed, unix.SIGTERM)
-	send(p.doomed, unix.SIGCONT)
-	p.held.close()
+	if !p.stopped {
+		p.stopped, p.doomed = true, freeze(p.members)
+		send(p.doomed, unix.SIGTERM)
+		thaw(p.doomed)
+	}
 }
 
 // members returns the running processes of the job.

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -194,15 +193,19 @@ func (c *command) witness() int {
 func TestTheLockStaysForWhatTheProgramHasLeft(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*command, int){
-		"by itself":         func(c *command, pid int) { require.NoError(c.t, unix.Kill(pid, unix.SIGKILL)) },
-		"by TERM":           func(c *command, _ int) { c.signal(unix.SIGTERM) },
-		"by HUP":            func(c *command, _ int) { c.signal(unix.SIGHUP) },
+		"by itself": func(c *command, pid int) { require.NoError(c.t, unix.Kill(pid, unix.SIGKILL)) },
+		"by TERM":   func(c *command, _ int) { c.signal(unix.SIGTERM) },
+		"by a further signal": func(c *command, _ int) {
+			c.signal(unix.SIGHUP)
+			c.says("another signal")
+			c.signal(unix.SIGHUP)
+		},
 		"by a group's TERM": func(c *command, _ int) { c.signalGroup(unix.SIGTERM) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := somewhere(t)
-			c := p.job(`set -e; sleep 60 >/dev/null 2>&1 & echo $!; false; wait`, "--quiet")
+			c := p.job(`set -e; sleep 60 >/dev/null 2>&1 & echo $!; false; wait`, "--quiet", "--grace", "1ms")
 			pid := number(t, c.line())
 			c.says(fmt.Sprintf("[%d]", pid))
 			require.True(t, running(pid))
@@ -250,20 +253,22 @@ func TestAReloadDoesNotCutTheBackgroundShort(t *testing.T) {
 	require.Equal(t, "done\n", stdout)
 }
 
-func TestAfterASignalEachLeftoverGetsOneTERMOnceItsParentHasEnded(t *testing.T) {
+func TestTheOnlyCommandOfAScriptGetsOneTERM(t *testing.T) {
 	t.Parallel()
 	for name, launcher := range map[string]string{
-		"behind a script":             `sh -c "$PLANNER"; echo next`,
-		"behind two scripts":          `sh -c 'sh -c "$PLANNER"; echo next'; echo next`,
-		"in a pipeline":               `sleep 60 | sh -c "$PLANNER"`,
-		"in another session":          `setsid sh -c "$PLANNER"; echo next`,
-		"a script passes it on":       `trap 'kill $!' TERM; sh -c "$PLANNER" & wait`,
-		"an orphan passes it on":      `sh -c 'trap "kill \$!" TERM; sh -c "$PLANNER" & wait'; echo next`,
-		"it is passed on to a script": `trap 'kill $!' TERM; sh -c 'sh -c "$PLANNER"; echo next' & wait`,
+		"behind a script":        `sh -c "$PLANNER"; echo next`,
+		"behind two scripts":     `sh -c 'sh -c "$PLANNER"; echo next'; echo next`,
+		"in another session":     `setsid sh -c "$PLANNER"; echo next`,
+		"a script passes it on":  `trap 'kill $!' TERM; sh -c "$PLANNER" & wait`,
+		"behind replace":         `exec env ` + mainEnv + `=1 "$SELF" replace "$GO_ON.f" -- sh -c 'sh -c "$PLANNER" >&3; echo next' 3>&1`,
+		"an orphan passes it on": `sh -c 'trap "kill \$!" TERM; sh -c "$PLANNER" & wait'; echo next`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p, goOn := somewhere(t).withPlanner()
+			self, err := os.Executable()
+			require.NoError(t, err)
+			p.env = append(p.env, "SELF="+self)
 			c := p.job(launcher, "--grace", "1ms")
 			require.Equal(t, "ready", c.line())
 			c.signal(unix.SIGTERM)
@@ -278,181 +283,36 @@ func TestAfterASignalEachLeftoverGetsOneTERMOnceItsParentHasEnded(t *testing.T) 
 	}
 }
 
-// The end of a pipeline must not take its writer's death for the end of a complete input.
-func TestTERMReachesTheReaderOfAPipeBeforeItsWriter(t *testing.T) {
+func TestTheOnlyCommandOfAScriptGetsATERMThatHasBypassedFencelock(t *testing.T) {
 	t.Parallel()
-	p := somewhere(t)
-	for range 10 {
-		c := p.job(`sh -c 'echo; exec sleep 60' | sh -c 'read line; echo ready; read line; echo committed'`)
-		require.Equal(t, "ready", c.line())
-		c.signal(unix.SIGTERM)
-		_, stdout, _ := c.wait()
-		require.Empty(t, stdout)
-	}
-}
-
-// A limit or a loss signals the whole job in the order of the table.
-func TestTheChildOfAPipesReaderComesBeforeItsWriter(t *testing.T) {
-	t.Parallel()
-	c := somewhere(t).job(`sh -c 'echo $$; exec sleep 60' |
-		sh -c 'read writer; echo $writer; echo $$; sh -c "echo \$\$; exec cat"; echo next'`)
-	writer, reader, child := number(t, c.line()), number(t, c.line()), number(t, c.line())
-	if reader < writer {
-		t.Skip("the pids have wrapped around")
-	}
-	order := slices.DeleteFunc(descendants(), func(pid int) bool {
-		return pid != writer && pid != reader && pid != child
-	})
-	require.Equal(t, []int{reader, child, writer}, order)
-}
-
-// A shell runs its trap only when its command has ended, so the uploader gets no signal.
-func TestTheWriterOfAPipeKeepsWritingWhileItsReaderSurvivesTERM(t *testing.T) {
-	t.Parallel()
-	const dump = `echo first; until [ -e "$GO_ON" ]; do sleep 0.05; done; echo last`
-	const upload = `trap : TERM; sh -c 'read line; echo ready; echo "committed $line $(cat)"'`
-	for name, pipeline := range map[string]string{
-		"directly":    `sh -c "$DUMP" | sh -c "$UPLOAD"`,
-		"through cat": `sh -c "$DUMP" | cat | sh -c "$UPLOAD"`,
-		"named pipe":  `mkfifo "$FIFO"; sh -c "$DUMP" >"$FIFO" & sh -c "$UPLOAD" <"$FIFO" & wait`,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			p, goOn := somewhere(t).withPlanner()
-			p.env = append(p.env, "DUMP="+dump, "UPLOAD="+upload, "FIFO="+t.TempDir()+"/fifo")
-			c := p.job(pipeline)
-			require.Equal(t, "ready", c.line())
-			c.signal(unix.SIGTERM)
-			testlock.Eventually(t, func() bool {
-				return strings.Contains(c.err.String(), "the lock stays") || !p.status().Held
-			}, "it waits or has ended")
-			goOn()
-			_, stdout, _ := c.wait()
-			require.Equal(t, "committed first last\n", stdout)
-		})
-	}
-}
-
-// Otherwise SIGPIPE would end a writer such as "deploy | tee log" before it has had its TERM.
-func TestAWriterGetsTERMRightAfterAReaderThatDiesOfIt(t *testing.T) {
-	t.Parallel()
-	c := somewhere(t).job(`sh -c 'echo $$; exec sleep 60' |
-		sh -c 'read writer; echo $writer; echo $$; exec cat'`)
-	writer, reader := process{pid: number(t, c.line())}, process{pid: number(t, c.line())}
-	due := func(members ...process) []process { return newPipework(members).withoutWriters(members) }
-	require.Equal(t, []process{reader, writer}, due(reader, writer))
-	require.Equal(t, []process{reader}, due(writer, reader), "after the pids have wrapped around")
-	reader.handles = 1 << (unix.SIGTERM - 1)
-	require.Equal(t, []process{reader}, due(reader, writer))
-}
-
-func TestCommandsThatReadFromEachOtherGetTERM(t *testing.T) {
-	t.Parallel()
-	bash := testserver.Binary(t, "install bash", "bash")
-	c := somewhere(t).job(`exec `+bash+` -c 'coproc { read; echo; exec cat; }
-		exec 5<&${COPROC[0]} 6>&${COPROC[1]} 7>&1
-		(echo; read; echo ready >&7; exec cat) <&5 >&6; echo next'`, "--linger", "1h")
-	require.Equal(t, "ready", c.line())
-	c.signal(unix.SIGTERM)
-	code, _, _ := c.wait()
-	require.Equal(t, 128+15, code)
-}
-
-// In "dump > >(upload)", the reader is a child of its writer, and so no orphan.
-func TestAReaderGetsTERMBeforeTheParentThatWritesToIt(t *testing.T) {
-	t.Parallel()
-	bash := testserver.Binary(t, "install bash", "bash")
-	const dump = `sh -c 'echo; exec sleep 60'`
-	const upload = `sh -c 'read line; echo ready; read line; echo committed'`
-	const asker = `(coproc { exec ` + upload + ` 4>&1 >&3; }; echo >&${COPROC[1]}; wait)`
-	for name, script := range map[string]string{
-		"its output":       dump + ` > >(` + upload + `)`,
-		"it handles TERM":  `sh -c 'trap exit TERM; echo; ` + idle + `' > >(` + upload + `)`,
-		"a further output": dump + ` | tee >(` + upload + ` >&3) >/dev/null`,
-		"a grandchild":     dump + ` > >(exec cat > >(` + upload + `))`,
-		"a pipeline":       dump + ` > >(sh -c 'trap exit TERM; echo ready; ` + idle + `' | cat)`,
-		"it can answer":    asker,
-		"before a tee":     asker + ` | (trap '' TERM; exec tee)`,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			p := somewhere(t)
-			p.env = append(slices.Clone(p.env), "SCRIPT=exec 3>&1; "+script+"; echo next")
-			c := p.job(`exec `+bash+` -c "$SCRIPT"`, "--linger", "10s")
-			require.Equal(t, "ready", c.line())
-			c.signal(unix.SIGTERM)
-			code, stdout, _ := c.wait()
-			require.Empty(t, stdout)
-			require.Equal(t, 128+15, code)
-		})
-	}
-}
-
-func TestAProcessThatSurvivesTERMKeepsTheHelperThatItWritesTo(t *testing.T) {
-	t.Parallel()
-	bash := testserver.Binary(t, "install bash", "bash")
-	for name, action := range map[string]string{"handled": ":", "ignored": "''"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			p, goOn := somewhere(t).withPlanner()
-			p.env = append(p.env, `SCRIPT=exec 3> >(exec cat); trap `+action+` TERM; echo ready >&3
-				until [ -e "$GO_ON" ]; do sleep 0.05; done; echo "the helper lives" >&3
-				exec 3>&-; wait $!`)
-			c := p.job(bash + ` -c "$SCRIPT"; echo next`)
-			require.Equal(t, "ready", c.line())
-			c.signal(unix.SIGTERM)
-			testlock.Eventually(t, func() bool {
-				return strings.Contains(c.err.String(), "the lock stays")
-			}, "it waits")
-			goOn()
-			_, stdout, _ := c.wait()
-			require.Equal(t, "the helper lives\n", stdout)
-		})
-	}
-}
-
-func TestAScriptGetsTERMAlthoughItsOwnChildReadsItsOutput(t *testing.T) {
-	t.Parallel()
-	bash := testserver.Binary(t, "install bash", "bash")
-	c := somewhere(t).job(bash+` -c 'exec > >(cat); echo ready; sleep 3600; echo next'; echo next`,
-		"--linger", "1h")
-	require.Equal(t, "ready", c.line())
-	c.signal(unix.SIGTERM)
-	code, stdout, _ := c.wait()
-	require.Equal(t, 128+15, code)
-	require.Empty(t, stdout)
-}
-
-func TestATeeThatIgnoresTERMLogsTheShutdownAsTheHelpSays(t *testing.T) {
-	t.Parallel()
-	tee := regexp.MustCompile(`\(trap .* tee log\)`).FindString(aboutRun)
 	p, goOn := somewhere(t).withPlanner()
-	d := newDesk(t)
-	c := p.job(`cd ` + d.dir + `; sh -c "$PLANNER" | ` + tee)
+	c := p.job(`echo $$; sh -c "$PLANNER"; echo next`)
+	script := number(t, c.line())
 	require.Equal(t, "ready", c.line())
-	c.signal(unix.SIGTERM)
+	require.NoError(t, unix.Kill(script, unix.SIGTERM))
 	require.Equal(t, "told", c.line())
 	goOn()
-	c.wait()
-	require.Equal(t, "ready\ntold\nsignals: 1, the helper lives\n", d.read("log"))
+	_, stdout, _ := c.wait()
+	require.Equal(t, "signals: 1, the helper lives\n", stdout)
 }
 
-// make passes TERM on to the shell of each recipe, waits for those, and dies of the signal.
-func TestTERMShutsDownEachRecipeOfAParallelMake(t *testing.T) {
+// Under cron, nobody would send a further signal.
+func TestLingerCountsAfterACrashOrATimeout(t *testing.T) {
 	t.Parallel()
-	path := testserver.Binary(t, "install make", "make")
-	p, goOn := somewhere(t).withPlanner()
-	makefile := filepath.Join(t.TempDir(), "Makefile")
-	require.NoError(t, os.WriteFile(makefile, []byte("all: a b\na b:\n\t@sh -c \"$$PLANNER\"; echo next\n"), 0o600))
-	p.env = append(p.env, "MAKEFLAGS=", "MAKELEVEL=")
-	c := p.fence("run", "--", path, "-j2", "-f", makefile)
-	require.Equal(t, []string{"ready", "ready"}, []string{c.line(), c.line()})
-	c.signal(unix.SIGTERM)
-	require.Equal(t, []string{"told", "told"}, []string{c.line(), c.line()})
-	c.says("the lock stays")
-	goOn()
-	_, stdout, _ := c.wait()
-	require.Equal(t, strings.Repeat("signals: 1, the helper lives\n", 2), stdout)
+	for name, end := range map[string]func(c *command, program int){
+		"a crash": func(c *command, program int) { require.NoError(c.t, unix.Kill(program, unix.SIGKILL)) },
+		"timeout": func(c *command, _ int) { c.signalGroup(unix.SIGTERM) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := somewhere(t).job(`echo $$; setsid sh -c 'echo $$; exec sleep 60' & sleep 60`, "--linger", "1ms")
+			program, daemon := number(t, c.line()), number(t, c.line())
+			end(c, program)
+			code, _, _ := c.wait()
+			require.Equal(t, exitMaxHold, code)
+			require.False(t, running(daemon))
+		})
+	}
 }
 
 // Many containers run such a script, and get KILL if they do not end within ten seconds.
@@ -460,18 +320,6 @@ func TestAChildWithoutAHandlerEndsWithTheProgram(t *testing.T) {
 	t.Parallel()
 	c := somewhere(t).job(`trap 'exit 7' TERM; sh -c 'echo $$; exec sleep 99' & wait`, "--linger", "1h")
 	pid := number(t, c.line())
-	c.signal(unix.SIGTERM)
-	code, _, _ := c.wait()
-	require.Equal(t, 7, code)
-	require.False(t, running(pid))
-}
-
-func TestALeftoverThatMayBeHandlingASignalGetsTERMOnlyAfterAnother(t *testing.T) {
-	t.Parallel()
-	c := somewhere(t).job(`trap 'exit 7' TERM; sh -c 'trap exit TERM; echo $$; ` + idle + `' & wait`)
-	pid := number(t, c.line())
-	c.signal(unix.SIGTERM)
-	c.says(fmt.Sprintf("sh[%d]", pid))
 	c.signal(unix.SIGTERM)
 	code, _, _ := c.wait()
 	require.Equal(t, 7, code)
@@ -568,11 +416,10 @@ func TestAProgramThatEndsByItselfCanLeaveADaemon(t *testing.T) {
 
 func TestAProgramThatASignalEndsLeavesNoDaemon(t *testing.T) {
 	t.Parallel()
-	c := somewhere(t).job(`trap 'exit 7' TERM; setsid sh -c 'echo $$; exec sleep 60' & wait`)
+	c := somewhere(t).job(`trap 'exit 7' TERM; setsid sh -c 'echo $$; exec sleep 60' & wait`, "--linger", "1s")
 	pid := number(t, c.line())
 	c.signal(unix.SIGTERM)
-	code, _, _ := c.wait()
-	require.Equal(t, 7, code)
+	c.wait()
 	require.False(t, running(pid))
 }
 
@@ -587,11 +434,9 @@ func TestNohupAroundFencelockMakesNoDaemons(t *testing.T) {
 
 func TestTheNameOfAProcessCannotForgeItsFields(t *testing.T) {
 	t.Parallel()
-	q, session, ok := parseStat("7 (a) Z 1 (b) S 2 3 4" + strings.Repeat(" 0", 26) + " 1 16384 0\n")
+	q, ok := parseStat("7 (a) Z 1 (b) T 2 3 4" + strings.Repeat(" 0", 26) + " 1 0 0\n")
 	require.True(t, ok)
-	require.Equal(t, process{pid: 7, name: "a) Z 1 (b", parent: 2, group: 3, ignores: 1, handles: 16384}, q)
-	require.Equal(t, 4, session)
-	require.True(t, q.ignores.has(unix.SIGHUP) && q.handles.has(unix.SIGTERM))
+	require.Equal(t, process{pid: 7, name: "a) Z 1 (b", parent: 2, group: 3, session: 4, ignoresHUP: true, stopped: true}, q)
 }
 
 // After pthread_exit in main, the state is Z although the other threads keep working.
@@ -599,7 +444,7 @@ func TestAProcessRunsUntilItsLastThreadHasEnded(t *testing.T) {
 	t.Parallel()
 	for threads, zombie := range map[int]bool{1: true, 2: false} {
 		zeros := strings.Repeat(" 0", 14)
-		q, _, ok := parseStat(fmt.Sprintf("7 (a) Z 2 3%s %d%s\n", zeros, threads, zeros))
+		q, ok := parseStat(fmt.Sprintf("7 (a) Z 2 3%s %d%s\n", zeros, threads, zeros))
 		require.True(t, ok)
 		require.Equal(t, zombie, q.zombie, "%d threads", threads)
 	}

@@ -66,10 +66,17 @@ func catch(t terminal) <-chan os.Signal {
 // leave ends this process with an exit code. If the code says that Ctrl-C has ended the program, we
 // end by the same signal. A shell looks at that to decide whether to end the script, too.
 func leave(code int) {
-	if code == exitSignal+int(syscall.SIGINT) && os.Getpid() != 1 && !signal.Ignored(syscall.SIGINT) { // the kernel protects process 1
-		signal.Reset(syscall.SIGINT)
-		_ = syscall.Kill(os.Getpid(), syscall.SIGINT)
-		time.Sleep(time.Second) // the signal can arrive a little later
+	if code == exitSignal+int(syscall.SIGINT) {
+		dieBy(syscall.SIGINT)
 	}
 	os.Exit(code)
+}
+
+// dieBy ends this process by a signal. It returns if that is not possible.
+func dieBy(s syscall.Signal) {
+	if os.Getpid() != 1 && !signal.Ignored(s) { // the kernel protects process 1
+		signal.Reset(s)
+		_ = syscall.Kill(os.Getpid(), s)
+		time.Sleep(time.Second) // the signal can arrive a little later
+	}
 }

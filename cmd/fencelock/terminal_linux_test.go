@@ -150,7 +150,7 @@ func TestCtrlCReachesTheProgramOnce(t *testing.T) {
 	c.see("ready")
 	c.press(ctrlC)
 	c.see("interrupted")
-	for _, pid := range descendants() {
+	for _, pid := range pids(descendants()) {
 		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 		if strings.TrimSpace(string(name)) == "fencelock" {
 			require.NoError(t, syscall.Kill(pid, syscall.SIGTERM)) // arrives after the first signal
@@ -159,17 +159,15 @@ func TestCtrlCReachesTheProgramOnce(t *testing.T) {
 	c.see("1 times")
 }
 
-// A TERM after the first Ctrl-C could be a second signal for what is still cleaning up.
-func TestOnlyASecondCtrlCEndsALeftoverThatHandlesTERM(t *testing.T) {
+// A script's background ignores Ctrl-C.
+func TestASecondCtrlCEndsTheLeftovers(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)
-	c := p.console("-c", `$RUN -- sh -c 'trap "exit 3" INT
-		sh -c "echo plain \$\$; exec sleep 60" &
-		(trap exit TERM; sh -c "echo pid \$PPID"; `+idle+`) & wait'; echo "code $?"`)
-	plain, pid := c.number("plain "), c.number("pid ")
+	c := p.console("-c", `$RUN --grace 1ms -- sh -c 'trap "exit 3" INT
+		sh -c "echo pid \$\$; exec sleep 60" & wait'; echo "code $?"`)
+	pid := c.number("pid ")
 	c.press(ctrlC)
-	c.see(fmt.Sprintf("sh[%d]", pid))
-	require.False(t, running(plain))
+	c.see(fmt.Sprintf("sleep[%d]; another signal stops them", pid))
 	require.True(t, running(pid))
 	require.True(t, p.status().Held)
 	c.press(ctrlC)
@@ -225,7 +223,7 @@ func TestCtrlZAndCtrlCWhileTheLockStaysForALeftover(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)
 	c := p.console("-i")
-	c.press("$RUN --ttl 1h -- sh -c 'sleep 60 & echo left\\ pid\\ $!'\n")
+	c.press("$RUN --ttl 1h --grace 1ms -- sh -c 'sleep 60 & echo left\\ pid\\ $!'\n")
 	pid := c.number("left pid ")
 	c.see(fmt.Sprintf("[%d]", pid))
 	c.press(ctrlZ)
@@ -234,6 +232,8 @@ func TestCtrlZAndCtrlCWhileTheLockStaysForALeftover(t *testing.T) {
 	require.True(t, p.status().Held)
 	c.press("fg\n")
 	testlock.Eventually(t, func() bool { return !stopped(pid) }, "the leftover continues")
+	c.press(ctrlC)
+	c.see("another signal stops them")
 	c.press(ctrlC)
 	testlock.Eventually(t, func() bool { return !p.status().Held }, "the lock is released")
 	require.False(t, running(pid))
@@ -292,21 +292,6 @@ func TestALossOnATerminalEndsOnlyTheJob(t *testing.T) {
 	require.NotContains(t, c.text(), "signalled")
 }
 
-// On a terminal, only the program gets the signal that fencelock gets.
-func TestTheLockIsHeldUntilEverythingHasEndedAfterASignalOnATerminal(t *testing.T) {
-	t.Parallel()
-	p := somewhere(t)
-	c := p.console("-c", `$RUN --grace 1h -- sh -c "$0" & echo "fencelock $!"; wait $!; echo "code $?"`, cleaner)
-	c.see("ready")
-	require.NoError(t, syscall.Kill(c.number("fencelock "), syscall.SIGTERM))
-	child := c.number("cleaned up by ")
-	require.True(t, p.status().Held)
-	require.Equal(t, 1, strings.Count(c.text(), "told\n"))
-	require.NoError(t, syscall.Kill(child, syscall.SIGKILL))
-	c.see("code 143")
-	require.False(t, p.status().Held)
-}
-
 func TestNothingOutlivesAFencelockThatIsKilledOnATerminal(t *testing.T) {
 	t.Parallel()
 	c := somewhere(t).console("-c", `$RUN -- sh -c 'sleep 60 & echo "pid $!"; echo ready; wait' & echo "fencelock $!"; wait $!; echo "code $?"`)
@@ -316,4 +301,16 @@ func TestNothingOutlivesAFencelockThatIsKilledOnATerminal(t *testing.T) {
 	require.NoError(t, syscall.Kill(fencelock, syscall.SIGKILL))
 	c.see("code 137")
 	testlock.Eventually(t, func() bool { return !running(job) }, "it was killed")
+}
+
+// Ctrl-Z does not reach a program that has left its process group.
+func TestAProgramThatCtrlZMissesPausesAtExpiry(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).console("-i")
+	c.press("$RUN --ttl " + shortTTL + " -- setsid -w sh -c 'echo job pid\\ $$; exec sleep 60'\n")
+	pid := c.number("job pid ")
+	c.press(ctrlZ)
+	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
+	c.press("fg\n")
+	testlock.Eventually(t, func() bool { return !running(pid) }, "fencelock has stopped it")
 }

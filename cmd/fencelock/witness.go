@@ -65,7 +65,7 @@ func (w *witness) answer() []byte {
 // the witness answers. Equal signals merge, as pending ones do in the kernel. Otherwise the program
 // would get two from timeout, which signals first us and then our group.
 func (w *witness) commands(first os.Signal, more <-chan os.Signal) (commands []byte) {
-	_, _ = w.questions.Write([]byte{0})
+	_, _ = w.questions.Write([]byte{'\n'})
 	seen := w.answer()
 	for _, s := range append([]os.Signal{first}, pending(more)...) {
 		command := byte(s.(unix.Signal))
@@ -90,7 +90,7 @@ func testify() {
 	setProcessName(witnessName)
 	signals := catch(openTerminal())
 	_, _ = os.Stdout.Write([]byte{0})
-	for range readCommands(unix.Stdin) {
+	for questions := bufio.NewScanner(os.Stdin); questions.Scan(); {
 		time.Sleep(witnessWait)
 		var answer []byte
 		for _, s := range pending(signals) {
