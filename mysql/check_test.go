@@ -283,7 +283,11 @@ func TestCheckOfTheVersion(t *testing.T) {
 	} {
 		t.Run(version, func(t *testing.T) {
 			s := testserver.StartMySQL(t, "--version="+version)
-			check(t, mysql.NewLease, dial(t, s.DSN())).Require(t, "version", level, version)
+			findings := check(t, mysql.NewLease, dial(t, s.DSN()))
+			findings.Require(t, "version", level, version)
+			if level == isFailure {
+				findings.Require(t, "version", level, "MariaDB 10.11")
+			}
 		})
 	}
 }
