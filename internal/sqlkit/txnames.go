@@ -27,9 +27,15 @@ func NewTxNames(function string, names []string) (TxNames, error) {
 		sorted[i] = strings.Clone(name)
 	}
 	slices.Sort(sorted)
-	sorted = slices.Compact(sorted)
 	if len(sorted) == 0 || len(sorted) > maxTxNames {
 		return nil, fmt.Errorf("fencelock: %s: there are %d names; give 1 to %d", function, len(sorted), maxTxNames)
+	}
+	// A transfer from an account to itself would read both balances, write both, and create money.
+	for i, name := range sorted[1:] {
+		if name == sorted[i] {
+			return nil, fmt.Errorf("fencelock: %s: the name %.80q is given twice; give it once, and "+
+				"make sure that the job does not read one row twice before it writes", function, name)
+		}
 	}
 	return sorted, nil
 }

@@ -55,7 +55,7 @@ func (t txTest) refusesBadNames() {
 		many = append(many, earlier(i))
 	}
 	longest := strings.Repeat("x", option.MaxName)
-	for _, bad := range [][]string{nil, {}, {"a", ""}, {"a", longest + "x"}, many} {
+	for _, bad := range [][]string{nil, {}, {"a", ""}, {"a", "b", "a"}, {"a", longest + "x"}, many} {
 		require.ErrorContains(t, pool.WithTxLocks(t.ctx(), bad, increment), "name")
 	}
 	require.ErrorContains(t, pool.WithTxLocks(t.ctx(), many[:2], nil), "WithTxLocks")
@@ -68,7 +68,7 @@ func (t txTest) refusesBadNames() {
 func (t txTest) holdsEachName() {
 	other := t.newPool()
 	for i, wait := range waits {
-		names := []string{"c", "a", fmt.Sprint("b, which is new ", i), "a", "a"}
+		names := []string{"c", "a", fmt.Sprint("b, which is new ", i)}
 		given := slices.Clone(names)
 		require.NoError(t, t.pool.WithTxLocks(t.ctx(), given, func(tx ClientTx) error {
 			for _, name := range names[:3] {

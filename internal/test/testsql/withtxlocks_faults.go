@@ -41,7 +41,7 @@ func (t txTest) roundTripsOfName() {
 	}
 	c.reset(0, 0)
 	one := trips(pool.WithTxLock(t.ctx(), "a", nothing, patient))
-	require.Equal(t, one, trips(pool.WithTxLocks(t.ctx(), []string{"a", "a"}, nothing, patient)))
+	require.Equal(t, one, trips(pool.WithTxLocks(t.ctx(), []string{"a"}, nothing, patient)))
 	require.Equal(t, one+t.RoundTripsPerName, trips(pool.WithTxLocks(t.ctx(), []string{"a", "b"}, nothing, patient)))
 }
 
