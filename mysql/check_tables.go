@@ -97,7 +97,7 @@ func (c *checker) engineAndKey(ctx context.Context, suffix, merge string) (check
 // rights lets the server judge, because SHOW GRANTS would have to be searched for roles and patterns.
 // EXPLAIN needs the privileges of its statement, and changes nothing.
 func (c *checker) rights(ctx context.Context) (checkup.Answer, error) {
-	var lacking []string
+	var lacking, deletes []string
 	locks, rows := c.table("locks"), c.table("rows")
 	fix := "once the tables exist, run as an administrator:"
 	for _, table := range []string{locks, rows, c.table("fences")} {
@@ -112,8 +112,9 @@ func (c *checker) rights(ctx context.Context) (checkup.Answer, error) {
 			lacking = append(lacking, table)
 			fix += " GRANT SELECT, INSERT, UPDATE ON " + table + " TO " + c.account + ";"
 		}
+		deletes = append(deletes, "DELETE FROM "+table+" WHERE lock_key = x'00'")
 	}
-	mayPrune, err := c.mayRun(ctx, "DELETE FROM "+locks+" WHERE lock_key = x'00'", "DELETE FROM "+rows+" WHERE lock_key = x'00'")
+	mayPrune, err := c.mayRun(ctx, deletes...)
 	switch message := "the user lacks SELECT, INSERT or UPDATE on " + strings.Join(lacking, ", "); {
 	case err != nil:
 		return checkup.Answer{}, err

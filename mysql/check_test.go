@@ -214,7 +214,7 @@ func TestCheckOfTheRights(t *testing.T) {
 		assert.Equal(t, c.level == isWarning, r.Levels()["trial"] == isOK, c)
 		assert.NotContains(t, fmt.Sprint(r), "denied", "one cause gives one finding")
 	}
-	s.Exec("REVOKE DELETE ON fencelock_rows FROM " + config.User)
+	s.Exec("REVOKE DELETE ON fencelock_fences FROM " + config.User)
 	check(t, mysql.NewLease, dial(t, config.FormatDSN())).Require(t, "rights", isOK, "DELETE")
 }
 

@@ -21,6 +21,7 @@ func asPruner(t *testing.T, s *testserver.MySQL) func(*driver.Config) {
 	t.Cleanup(func() { s.Exec("DROP USER " + user) })
 	s.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON fencelock_locks TO " + user)
 	s.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON fencelock_rows TO " + user)
+	s.Exec("GRANT SELECT, DELETE ON fencelock_fences TO " + user)
 	return func(c *driver.Config) { c.User, c.Passwd = user, "secret" }
 }
 

@@ -65,6 +65,19 @@ func (l nameLock) lockCounter(ctx context.Context) (fencelock.Token, error) {
 	return l.shutOutLockers(ctx)
 }
 
+// lockCounterAndFence is lockCounter that also shuts out the holders of other backends.
+func (l nameLock) lockCounterAndFence(ctx context.Context) error {
+	token, err := l.issue(ctx, lockCounterSQL)
+	switch {
+	case err != nil:
+	case token == 0:
+		_, err = l.shutOutLockers(ctx)
+	default:
+		_, err = l.exec(ctx, outdateTokensSQL)
+	}
+	return err
+}
+
 // issue returns the token that a statement has issued, or 0.
 func (l nameLock) issue(ctx context.Context, text statement) (fencelock.Token, error) {
 	res, err := l.exec(ctx, text)

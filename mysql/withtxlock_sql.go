@@ -21,6 +21,12 @@ const (
  token = IF(` + neverHadLocker + ` AND $mayissue,
   ` + advanceCounter + `, ` + keepCounter + `)`
 
+	// outdateTokensSQL protects us from a job of WithFence whose lock is on another backend. It locks
+	// the row of the fence, and raises it above every token that it has admitted. A row that has
+	// admitted no token stays at 0, which is the same as no row, so Prune may delete it.
+	outdateTokensSQL statement = `INSERT INTO $fences (lock_key, name) VALUES ($key, $name)
+ON DUPLICATE KEY UPDATE admissions = admissions + SIGN(claimed), claimed = claimed + SIGN(claimed)`
+
 	// upsertCounter begins a statement that issues a token if the name has no counter.
 	upsertCounter = `INSERT INTO $locks (lock_key, name, expires_at, token)
 VALUES ($key, $name, ` + clock + `, ` + startCounter + `)

@@ -68,7 +68,7 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 	require.Equal(t, []string{"101"}, db.Strings("SELECT total FROM invoices WHERE id = 3"), "it has read what was written before")
 
 	require.NoError(t, deleteCart(ctx, pool, 2, later()))
-	require.Equal(t, []string{"fencelock/carts/1"}, db.Strings("SELECT name FROM fencelock_fences"))
+	require.Equal(t, []string{"fencelock/carts/1"}, db.Strings("SELECT name FROM fencelock_fences WHERE claimed > 0"))
 	require.NoError(t, addToCart(ctx, pool, locker, 2, costs(5)), "a forgotten fence admits the token that it had refused")
 
 	const fences = 2000
@@ -86,15 +86,16 @@ func TestPostgresExamplesDoWhatThePageSays(t *testing.T) {
 
 	names := make([]string, 2000)
 	for i := range names {
-		names[i] = fmt.Sprintf("orders/%08d", i)
+		names[i] = fmt.Sprintf("parcel/%08d", i)
 	}
 	for batch := range slices.Chunk(names, 50) {
 		require.NoError(t, pg.WithTxLocks(ctx, pool, batch, func(pgx.Tx) error { return nil }))
 	}
 	require.NoError(t, pool.QueryRow(ctx, `SELECT pg_total_relation_size('fencelock_locks') +
-		pg_total_relation_size('fencelock_rows')`).Scan(&size))
-	t.Logf("the lock rows of a name take %d bytes", size/len(names))
-	require.InDelta(t, 500, size/len(names), 100, "the size in docs/sql.md")
+		pg_total_relation_size('fencelock_rows') + pg_total_relation_size('fencelock_fences') - $1`,
+		size).Scan(&size))
+	t.Logf("the rows of a name take %d bytes", size/len(names))
+	require.InDelta(t, 830, size/len(names), 100, "the size in docs/sql.md")
 }
 
 func TestALookUpThatReturnsNoRowsAsAnErrorKeepsItsToken(t *testing.T) {
@@ -144,7 +145,7 @@ func TestMySQLExamplesDoWhatThePageSays(t *testing.T) {
 	require.Equal(t, []string{"101"}, server.Strings("SELECT total FROM invoices WHERE id = 3"), "it has read what was written before")
 
 	server.Exec("DELETE FROM fencelock_fences WHERE lock_key = UNHEX(SHA2('fencelock/carts/2', 256))") // as in docs/fencing.md
-	require.Equal(t, []string{"fencelock/carts/1"}, server.Strings("SELECT name FROM fencelock_fences"))
+	require.Equal(t, []string{"fencelock/carts/1"}, server.Strings("SELECT name FROM fencelock_fences WHERE claimed > 0"))
 }
 
 func parseDSN(t *testing.T, dsn string) *driver.Config {

@@ -137,17 +137,19 @@ func TestTheTriggerAcceptsOnlyWritesUnderTheirLock(t *testing.T) {
 		t.Run(client+"/WithTxLock", func(t *testing.T) {
 			a := newGuardedAccounts(t)
 			locked, fenced := open(a, t)
-			checkTrigger(t, a, locked, fenced)
+			require.ErrorContains(t, fenced(firstAccount, creditFirst), notHeld+"1")
+			checkTrigger(t, a, locked)
 		})
 		t.Run(client+"/WithFence", func(t *testing.T) {
 			a := newGuardedAccounts(t, "fencelock_locks -- for WithFence: fencelock_fences", "fencelock_fences")
 			locked, fenced := open(a, t)
-			checkTrigger(t, a, fenced, locked)
+			require.NoError(t, locked(firstAccount, "UPDATE accounts SET note = 'x' WHERE id = 1"))
+			checkTrigger(t, a, fenced)
 		})
 	}
 }
 
-func checkTrigger(t *testing.T, a guardedAccounts, way, otherWay guarded) {
+func checkTrigger(t *testing.T, a guardedAccounts, way guarded) {
 	for range 3 { // a new name, and then an equal token, without and with prepared statements
 		require.NoError(t, way(firstAccount, creditFirst))
 	}
@@ -160,7 +162,6 @@ func checkTrigger(t *testing.T, a guardedAccounts, way, otherWay guarded) {
 	require.ErrorContains(t, way(firstAccount, throughPool+creditFirst), notHeld+"1")
 	require.ErrorContains(t, way([]string{"account/1"}, creditFirst), notHeld+"1")
 	require.ErrorContains(t, way(firstAccount, creditBoth), notHeld+"2")
-	require.ErrorContains(t, otherWay(firstAccount, creditFirst), notHeld+"1")
 	require.Equal(t, []string{"5", "1"}, a.Strings("SELECT balance FROM accounts ORDER BY id"))
 
 	// A Locker changes the row of the name, but the trigger must still accept the right call.

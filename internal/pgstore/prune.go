@@ -25,6 +25,10 @@ WITH page (last) AS MATERIALIZED (
 		AND key <> ALL (ARRAY(
 			SELECT key FROM fencelock_rows r JOIN pg_locks a ON a.transactionid = r.xmax WHERE ` + onPage + `))
 	FOR UPDATE SKIP LOCKED
+), fences AS (
+	DELETE FROM fencelock_fences WHERE key = ANY (ARRAY( -- only those that WithTxLock has created
+		SELECT key FROM fencelock_fences WHERE key = ANY (ARRAY(TABLE old)) AND claimed = 0
+		FOR UPDATE SKIP LOCKED))
 ), counters AS (
 	DELETE FROM fencelock_locks l USING old WHERE l.key = old.key RETURNING l.key
 )

@@ -55,11 +55,11 @@ func Migrate(ctx context.Context, db *sql.DB, opts ...fencelock.Option) error {
 
 // Prune deletes the rows of names that nobody has used for a week, and returns the number of names.
 // It may run at any time, and reads the whole table. Call it now and then if you lock names that are
-// used only once, such as order numbers. It never deletes a fence. The options are [Schema] and
-// [TablePrefix].
+// used only once, such as order numbers. It keeps each fence that has admitted a token. The options
+// are [Schema] and [TablePrefix].
 //
-// Beyond the privileges of a Locker, it needs DELETE on fencelock_locks, fencelock_queues and
-// fencelock_rows.
+// Beyond the privileges of a Locker, it needs DELETE on fencelock_locks, fencelock_fences,
+// fencelock_queues and fencelock_rows.
 func Prune(ctx context.Context, db *sql.DB, opts ...fencelock.Option) (int64, error) {
 	store, _, err := open("pgsql.Prune", db, option.ForTables, opts)
 	if err != nil {

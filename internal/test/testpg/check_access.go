@@ -5,7 +5,6 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -104,11 +103,13 @@ func (open Open) printsAPolicyThatStopsNoService(t *testing.T) {
 	owner, err := pgxpool.New(ctx, db.URL())
 	require.NoError(t, err)
 	defer owner.Close()
-	require.NoError(t, pg.WithTxLock(ctx, owner, "long job", func(pgx.Tx) error {
-		_, failure := owner.Exec(ctx, statementInFix.FindString(fix))
+	require.NoError(t, pgx.BeginFunc(ctx, owner, func(tx pgx.Tx) error {
+		_, failure := pg.TxLock(ctx, tx, "long job") // it does not use the table of the fences
+		require.NoError(t, failure)
+		_, failure = owner.Exec(ctx, statementInFix.FindString(fix))
 		require.ErrorContains(t, failure, "lock timeout")
 		return nil
-	}, pg.IdleTimeout(time.Hour)))
+	}))
 
 	rest := open.check(t, address).Require(t, "row-security", warning, "fencelock_locks")
 	require.NotContains(t, rest.Fix, "fencelock_fences", "it was committed before the wait")

@@ -60,6 +60,8 @@ func RunWithTxLock(t *testing.T, hooks TxLocks) {
 		"ReportsEvents":                          txTest.reportsEvents,
 		"RefusesBadInput":                        txTest.refusesBadInput,
 		"LosesNoUpdateBesideLeases":              txTest.besideLeases,
+		"OutdatesATokenOfAnotherBackend":         txTest.outdatesForeignToken,
+		"ExcludesTheFirstFenceOfAName":           txTest.excludesFirstFence,
 		"LosesNoUpdateBesideTxLock":              txTest.besideTxLock,
 		"LosesNoUpdateUnderASecondName":          txTest.secondName,
 		"ShutsOutAFormerHolder":                  txTest.shutsOutFormerHolder,
@@ -205,7 +207,7 @@ func (t txTest) commitsOnlyAfterSuccess() {
 	}), context.Canceled)
 	require.NoError(t, t.call(increment))
 	t.requireCount(1)
-	require.Empty(t, t.db.Strings("SELECT name FROM fencelock_fences"), "Prune could not delete such a row")
+	require.Empty(t, t.db.Strings("SELECT name FROM fencelock_fences WHERE claimed > 0"), "Prune could not delete such a row")
 }
 
 func (t txTest) neverCallsTwice() {
