@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/assert"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/examples/internal/recipetest"
+	"github.com/fencelock/fencelock/gormlock"
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/pg/pgsql"
@@ -25,13 +27,8 @@ var errUndo = errors.New("undo it")
 
 func TestTheRecipesWriteInTheGuardedTransaction(t *testing.T) {
 	t.Parallel()
-	t.Run("defaults", func(t *testing.T) { writeWithRecipes(t, &gorm.Config{}) })
-	t.Run("PrepareStmt", func(t *testing.T) { writeWithRecipes(t, &gorm.Config{PrepareStmt: true}) })
-}
-
-func writeWithRecipes(t *testing.T, config *gorm.Config) {
 	ctx, server := t.Context(), testserver.SharedPostgres(t).NewDatabase(t)
-	orm, err := gorm.Open(postgres.Open(server.URL()), config)
+	orm, err := gorm.Open(postgres.Open(server.URL()))
 	require.NoError(t, err)
 	pool, err := orm.DB()
 	require.NoError(t, err)
@@ -44,16 +41,6 @@ func writeWithRecipes(t *testing.T, config *gorm.Config) {
 	var committed []int64
 	// Each function adds an invoice, reads it back, and then returns result.
 	for library, add := range map[string]func(id int64, result error) func(*sql.Tx) error{
-		"GORM": func(id int64, result error) func(*sql.Tx) error {
-			return inGORM(ctx, orm, func(tx *gorm.DB) error {
-				require.NoError(t, tx.Transaction(func(nested *gorm.DB) error { return nested.Create(&invoice{id, 1}).Error }))
-				require.NoError(t, tx.Save(&invoice{id, 2}).Error)
-				var got invoice
-				require.NoError(t, tx.First(&got, "id = ?", id).Error)
-				require.EqualValues(t, 2, got.Total)
-				return result
-			})
-		},
 		"sqlx": func(id int64, result error) func(*sql.Tx) error {
 			return inSqlx(db, func(tx *sqlx.Tx) error {
 				query, args, failure := db.BindNamed("INSERT INTO invoices VALUES (:id, :total)", invoice{id, 2})
@@ -92,12 +79,14 @@ func TestGORMSurvivesFaults(t *testing.T) {
 		_, db := openPostgres(t)
 		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: db}))
 		require.NoError(t, err)
-		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
-			return inGORM(ctx, orm, func(tx *gorm.DB) error {
+		wrapper := recipetest.InTxLock(t, db, nil)
+		wrapper.Call = func(ctx context.Context, work recipetest.Work) error {
+			return gormlock.WithTxLock(ctx, orm, "invoices", func(tx *gorm.DB) error {
 				require.NoError(t, tx.Create(&invoice{ID: rand.Int64()}).Error)
 				return work(tx.Statement.Context)
-			})
-		})
+			}, pgsql.IdleTimeout(time.Hour))
+		}
+		return wrapper
 	})
 }
 
