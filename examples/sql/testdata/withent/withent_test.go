@@ -32,7 +32,8 @@ func open(t *testing.T) (db *sql.DB, unfenced *ent.Client) {
 }
 
 func withEnt(ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(*ent.Client) error) error {
-	return pgsql.WithFence(ctx, db, name, token, inEnt(fn))
+	client := ent.NewClient(ent.Driver(entsql.OpenDB(dialect.Postgres, db)))
+	return pgsql.WithFence(ctx, db, name, token, inEnt(client, fn))
 }
 
 func total(ctx context.Context, client *ent.Client, id string) (int64, error) {
@@ -82,18 +83,34 @@ func TestOnlyAnErrorRollsBack(t *testing.T) {
 		return tx.Rollback() // does nothing
 	}))
 	undo := errors.New("undo it")
-	require.ErrorIs(t, pgsql.WithTxLock(ctx, db, "a", inEnt(func(client *ent.Client) error {
+	require.ErrorIs(t, pgsql.WithTxLock(ctx, db, "a", inEnt(unfenced, func(client *ent.Client) error {
 		require.NoError(t, setTotal(ctx, client, "a", 2))
 		return undo
 	})), undo)
 	require.EqualValues(t, 1, unfenced.Invoice.GetX(ctx, "a").Total)
 }
 
+func TestTheHooksAndInterceptorsOfTheClientApply(t *testing.T) {
+	ctx := t.Context()
+	db, client := open(t)
+	errNoWrite, errNoRead := errors.New("no write"), errors.New("no read")
+	client.Use(func(ent.Mutator) ent.Mutator {
+		return ent.MutateFunc(func(context.Context, ent.Mutation) (ent.Value, error) { return nil, errNoWrite })
+	})
+	client.Intercept(ent.TraverseFunc(func(context.Context, ent.Query) error { return errNoRead }))
+	require.NoError(t, pgsql.WithTxLock(ctx, db, "a", inEnt(client, func(client *ent.Client) error {
+		require.ErrorIs(t, setTotal(ctx, client, "a", 1), errNoWrite)
+		_, err := total(ctx, client, "a")
+		require.ErrorIs(t, err, errNoRead)
+		return nil
+	})))
+}
+
 func TestEntSurvivesFaults(t *testing.T) {
 	recipetest.CheckFaults(t, func(t *testing.T) recipetest.Wrapper {
-		db, _ := open(t)
+		db, unfenced := open(t)
 		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
-			return inEnt(func(client *ent.Client) error {
+			return inEnt(unfenced, func(client *ent.Client) error {
 				require.NoError(t, setTotal(ctx, client, rand.Text(), 1))
 				return work(ctx)
 			})
