@@ -113,10 +113,35 @@ func TestAGrantThatIsTooSlowLosesOnlyItsSlot(t *testing.T) {
 	})
 }
 
+func TestAnOutageWithinTheMarginLosesNoSlot(t *testing.T) {
+	for _, name := range []string{claim, jobLock} {
+		inFleet(t, minute, func(f *fleet) {
+			outage := sync.OnceFunc(func() {
+				f.server.Fail(errors.New("restarting"))
+				time.AfterFunc(margin/2, func() { f.server.Fail(nil) })
+			})
+			require.NoError(t, f.run(hooked{f.replica(), name, outage, func() {}}, 0, 0, nil), name)
+			require.Equal(t, []int{0}, f.ran, name)
+		})
+	}
+}
+
+func TestARefusalAfterAFailureIsAnError(t *testing.T) {
+	inFleet(t, minute, func(f *fleet) {
+		require.NoError(t, f.run(f.replica(), 0, 0, nil))
+		f.server.Fail(errors.New("restarting"))
+		time.AfterFunc(second, func() { f.server.Fail(nil) })
+		require.ErrorContains(t, f.run(f.replica(), 0, 0, nil), "restarting")
+		require.Equal(t, []int{0}, f.ran)
+	})
+}
+
 func TestAJobThatHangsBlocksNoSlot(t *testing.T) {
 	inFleet(t, minute, func(f *fleet) {
 		hang := func(ctx context.Context) error { <-ctx.Done(); return context.Cause(ctx) }
-		require.ErrorIs(t, f.run(f.replica(), 0, 0, hang), context.DeadlineExceeded)
+		err := f.run(f.replica(), 0, 0, hang)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, "cancelled 6s before the next slot")
 		require.Equal(t, minute-margin, time.Since(f.start))
 		require.NoError(t, f.run(f.replica(), 1, -margin, nil))
 		require.Equal(t, []int{0, 1}, f.ran)

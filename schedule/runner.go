@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/backoff"
 	"github.com/fencelock/fencelock/internal/option"
 )
 
@@ -81,43 +81,64 @@ func (r *runner) claim(ctx context.Context, s slot) (won bool, err error) {
 
 // acquireClaim tries again after a refusal that knows of no holder. All replicas ask at the same
 // moment, so on Redlock they can split the vote, and all be refused.
-func (r *runner) acquireClaim(ctx context.Context, s slot) (lock fencelock.Lock, err error) {
+//
+// After a failure, it tries until the margin is over. A refusal then proves nothing, because the
+// failed attempt may have got the claim.
+func (r *runner) acquireClaim(ctx context.Context, s slot) (fencelock.Lock, error) {
 	ctx, cancel := context.WithDeadline(ctx, s.latestClaim())
 	defer cancel()
-	pause := s.margin() / (2 * claimAttempts)
-	pauses := backoff.Backoff{Min: pause, Max: pause, Jitter: backoff.Full}
+	var failure error
 	for attempt := 1; ; attempt++ {
 		hold := time.Until(s.holdUntil())
-		if err = s.checkTime(s.latestClaim()); err != nil {
-			return nil, err
+		if err := s.checkTime(s.latestClaim()); err != nil {
+			return nil, cmp.Or(failure, err)
 		}
-		lock, err = r.locker.Acquire(ctx, r.name+claimSuffix,
+		lock, err := r.locker.Acquire(ctx, r.name+claimSuffix,
 			r.settings.options(s, fencelock.Wait(0), fencelock.MinHold(hold))...)
 		held, refused := errors.AsType[*fencelock.HeldError](err)
-		anonymous := refused && held.Holder == "" && held.For == 0
-		if !anonymous || attempt == claimAttempts || pauses.Sleep(ctx) != nil {
+		switch {
+		case mayPass(err):
+			failure = cmp.Or(failure, err)
+		case !refused:
 			return lock, err
+		case failure == nil && (held.Holder != "" || held.For != 0 || attempt == claimAttempts):
+			return nil, err
+		}
+		if s.pause(ctx) != nil {
+			return nil, cmp.Or(failure, err)
 		}
 	}
 }
 
-// work runs the job for a slot that this replica has claimed.
-func (r *runner) work(ctx context.Context, s slot) error {
+// mayPass reports whether an attempt has failed in a way that a later one may not.
+func mayPass(err error) bool {
+	return err != nil && !errors.Is(err, fencelock.ErrHeld) &&
+		!errors.Is(err, fencelock.ErrClosed) && !option.IsInvalid(err)
+}
+
+// work runs the job for a slot that this replica has claimed. No other replica will, so it tries
+// again if it cannot reach the server.
+func (r *runner) work(ctx context.Context, s slot) (err error) {
 	ctx, cancel := context.WithDeadline(ctx, s.deadline())
 	defer cancel()
 	// The previous job has ended by due. If its replica has died, its lock stays for one more TTL,
 	// and a server may be late in freeing it.
 	expired := s.due.Add(r.settings.ttl(s) + 2*s.margin())
-	wait := max(time.Until(expired).Truncate(time.Millisecond), 0)
 	granted := false
-	err := fencelock.WithLock(ctx, r.locker, r.name,
-		func(ctx context.Context, token fencelock.Token) error {
-			granted = true // from here on, ErrHeld comes from a lock inside the job
-			if err := s.checkTime(s.deadline()); err != nil {
-				return err
-			}
-			return r.job(ctx, s.due, token)
-		}, r.settings.options(s, fencelock.Wait(wait))...)
+	job := func(ctx context.Context, token fencelock.Token) error {
+		granted = true // from here on, ErrHeld comes from a lock inside the job
+		if err := s.checkTime(s.deadline()); err != nil {
+			return err
+		}
+		return s.explainOverrun(r.job(ctx, s.due, token))
+	}
+	for {
+		wait := max(time.Until(expired).Truncate(time.Millisecond), 0)
+		err = fencelock.WithLock(ctx, r.locker, r.name, job, r.settings.options(s, fencelock.Wait(wait))...)
+		if granted || !mayPass(err) || wait == 0 || s.pause(ctx) != nil {
+			break
+		}
+	}
 	if granted || !errors.Is(err, fencelock.ErrHeld) {
 		return err
 	}

@@ -50,6 +50,21 @@ func (s slot) await(ctx context.Context) {
 	}
 }
 
+// pause sleeps between two attempts, for a random time, so that the replicas do not ask together.
+func (s slot) pause(ctx context.Context) error {
+	longest := s.margin() / (2 * claimAttempts)
+	return (&backoff.Backoff{Min: longest, Max: longest, Jitter: backoff.Full}).Sleep(ctx)
+}
+
+// explainOverrun adds the reason to the error of a job whose time is over.
+func (s slot) explainOverrun(err error) error {
+	if err == nil || time.Now().Before(s.deadline()) {
+		return err
+	}
+	return fmt.Errorf("the job was cancelled %v before the next slot; "+
+		"choose a longer period, or do less in each run: %w", s.margin(), err)
+}
+
 // checkTime returns an error if limit has passed. A ctx cannot tell that: when a paused process
 // resumes, its goroutines may run before its timers.
 func (s slot) checkTime(limit time.Time) error {
