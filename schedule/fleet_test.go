@@ -127,9 +127,11 @@ func dying(l *mem.Locker, name string) hooked {
 	return hooked{l, name, func() {}, l.Link().BlackHole}
 }
 
-func captureLog(t *testing.T) *strings.Builder {
+func captureLog(t *testing.T) *strings.Builder { return captureLevel(t, slog.LevelError) }
+
+func captureLevel(t *testing.T, level slog.Level) *strings.Builder {
 	logged, before := new(strings.Builder), slog.Default()
 	t.Cleanup(func() { slog.SetDefault(before) })
-	slog.SetDefault(slog.New(slog.NewTextHandler(logged, nil)))
+	slog.SetDefault(slog.New(slog.NewTextHandler(logged, &slog.HandlerOptions{Level: level})))
 	return logged
 }

@@ -14,7 +14,7 @@ import (
 
 const (
 	claimSuffix   = "/schedule"
-	maxName       = option.MaxName - len(claimSuffix)
+	maxName       = option.MaxName - len(claimSuffix+"/0")
 	claimAttempts = 4
 )
 

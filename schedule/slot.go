@@ -25,6 +25,8 @@ func slotAt(t time.Time, period time.Duration) slot {
 	return slot{due: t.UTC().Truncate(period), period: period}
 }
 
+func (s slot) previous() slot { return slot{due: s.due.Add(-s.period), period: s.period} }
+
 func (s slot) following() slot { return slot{due: s.due.Add(s.period), period: s.period} }
 
 // margin is both how late a slot may be claimed, and how far the clocks may differ.
