@@ -2,6 +2,7 @@ package mysql_test
 
 import (
 	"database/sql"
+	"strings"
 	"testing"
 
 	driver "github.com/go-sql-driver/mysql"
@@ -103,5 +104,35 @@ func TestNoGuardHidesALaterCommit(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestTheLevelAppliesToOneTransaction(t *testing.T) {
+	t.Parallel()
+	for _, known := range []bool{true, false} { // whether the server knows our variable
+		s := database(t)
+		s.Exec("CREATE TABLE t (n INT) ENGINE = InnoDB SELECT 0 AS n")
+		db, sp := spyOn(t, s.DSN())
+		db.SetMaxOpenConns(1)
+		db.SetConnMaxIdleTime(0)
+		sp.set(func(_ *spyConn, text string, send func() error) error {
+			if !known && strings.Contains(text, "_isolation =") {
+				_, err := s.Try("SET @@no_such_variable = 1")
+				return err
+			}
+			return send()
+		})
+		seesCommits := func(want bool) func(*sql.Tx) error {
+			return func(tx *sql.Tx) error {
+				var before, after int
+				require.NoError(t, tx.QueryRow("SELECT n FROM t").Scan(&before))
+				s.Exec("UPDATE t SET n = n + 1")
+				require.NoError(t, tx.QueryRow("SELECT n FROM t").Scan(&after))
+				require.Equal(t, want, after > before)
+				return nil
+			}
+		}
+		require.NoError(t, mysql.WithTxLock(long(t), db, "x", seesCommits(true)))
+		require.NoError(t, inTx(long(t), db, seesCommits(false)))
 	}
 }
