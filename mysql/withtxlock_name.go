@@ -17,6 +17,8 @@ type nameLock struct {
 	name   string // without the prefix
 	values values
 	unread bool // see Fence
+
+	raised bool // lockBoth has raised the counter, so no Locker has had the name
 }
 
 func newNameLock(tx inTx, t tables, prefix, name string) nameLock {
@@ -45,15 +47,13 @@ func (l nameLock) tryRow(ctx context.Context) (found bool, err error) {
 	return err == nil, err
 }
 
-func (l nameLock) tryOrCreateRow(ctx context.Context) (created bool, err error) {
-	found, err := l.tryRow(ctx)
-	if found || err != nil {
-		return false, err
+// createRow follows a try that has found no row.
+func (l nameLock) createRow(ctx context.Context) error {
+	err := l.lockRow(ctx)
+	if number(err) == errLockWait {
+		return &sqlkit.Refusal{Obstacle: sqlkit.Conflict, Cause: err} // the next try shows who was faster
 	}
-	if err = l.lockRow(ctx); number(err) == errLockWait {
-		return false, &sqlkit.Refusal{Obstacle: sqlkit.Conflict, Cause: err} // the next try shows who was faster
-	}
-	return err == nil, err
+	return err
 }
 
 // lockCounter keeps leases from beginning, and issues the token of the transaction.
@@ -67,14 +67,17 @@ func (l nameLock) lockCounter(ctx context.Context) (fencelock.Token, error) {
 
 // lockCounterAndFence is lockCounter that also shuts out the holders of other backends.
 func (l nameLock) lockCounterAndFence(ctx context.Context) error {
-	token, err := l.issue(ctx, lockCounterSQL)
-	switch {
-	case err != nil:
-	case token == 0:
-		_, err = l.shutOutLockers(ctx)
-	default:
-		_, err = l.exec(ctx, outdateTokensSQL)
+	if !l.raised {
+		token, err := l.issue(ctx, lockCounterSQL)
+		if err != nil {
+			return err
+		}
+		if token == 0 {
+			_, err = l.shutOutLockers(ctx)
+			return err
+		}
 	}
+	_, err := l.exec(ctx, outdateTokensSQL)
 	return err
 }
 

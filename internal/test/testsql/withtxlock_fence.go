@@ -1,6 +1,8 @@
 package testsql
 
 import (
+	"time"
+
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -18,7 +20,11 @@ func (t txTest) outdatesForeignToken() {
 	require.NoError(t, t.pool.WithFence(t.ctx(), t.name, 2, increment), "the next holder")
 	require.NoError(t, t.pool.WithTxLocks(t.ctx(), t.withEarlier(0), increment))
 	require.ErrorIs(t, t.pool.WithFence(t.ctx(), t.name, 2, increment), fencelock.ErrStale)
-	t.requireCount(4)
+
+	require.NoError(t, t.pool.WithFence(t.ctx(), t.name, 3, increment))
+	require.NoError(t, t.call(increment, fencelock.Wait(time.Hour)), "with Wait, MySQL takes a shortcut")
+	require.ErrorIs(t, t.pool.WithFence(t.ctx(), t.name, 3, increment), fencelock.ErrStale)
+	t.requireCount(6)
 }
 
 func (t txTest) excludesFirstFence() {
