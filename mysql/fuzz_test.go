@@ -13,7 +13,7 @@ func FuzzStatements(f *testing.F) {
 	for _, s := range []string{"n", "'", `\`, "$key", "?", "\x00", "é", "a' OR '1", strings.Repeat("x", 300)} {
 		f.Add(s, s, int64(7), 3)
 	}
-	t := tables{"`l`", "`r`", "`f`"}
+	t := tables{locks: "`l`", rows: "`r`", fences: "`f`"}
 	f.Fuzz(func(tt *testing.T, name, attempt string, token int64, n int) {
 		v := values{key: sqlkit.KeyOf(name), name: name, attempt: attempt, locker: attempt, queueID: attempt, holder: name, n: n}
 		for _, s := range []statement{takeSQL, enqueueSQL, readSQL, renewSQL, releaseSQL, keepSQL, cancelSQL, counterSQL, issueSQL, swapZeroSQL, enterSQL, claimSQL, enqueueIfIdleSQL, cancelIfIdleSQL} {

@@ -18,7 +18,7 @@ var update = flag.Bool("update", false, "write testdata/lease.golden.sql")
 // The golden file shows the statements of a lease as the server gets them, ready to be pasted.
 func TestLeaseStatementsAreThoseOfTheGoldenFile(t *testing.T) {
 	const path = "testdata/lease.golden.sql"
-	names := tables{"`fencelock_locks`", "`fencelock_rows`", "`fencelock_fences`"}
+	names := tables{locks: "`fencelock_locks`", rows: "`fencelock_rows`", fences: "`fencelock_fences`"}
 	v := values{
 		key: sqlkit.KeyOf("fencelock/n"), name: "fencelock/n", holder: "web-3", ttl: 30 * time.Second, n: 17,
 		attempt: strings.Repeat("a", 32), queueID: strings.Repeat("b", 32),

@@ -4,20 +4,29 @@ import (
 	"context"
 	"database/sql"
 	"runtime"
+	"strings"
 	"sync"
 	"weak"
 )
 
-// groupPools has the answers of mayBeInGroup, by the weak.Pointer of the pool.
+// groupPools has a serverFacts for each pool that mayBeInGroup has asked, by its weak.Pointer.
 var groupPools sync.Map
+
+type serverFacts struct{ inGroup, mariaDB bool }
+
+// isKnownMariaDB is false until mayBeInGroup has an answer for db.
+func isKnownMariaDB(db *sql.DB) bool {
+	facts, known := groupPools.Load(weak.Make(db))
+	return known && facts.(serverFacts).mariaDB
+}
 
 // mayBeInGroup reports whether the server of db has the plugin of Group Replication, or does not
 // say. The group's mode does not count, because it can change at any time. Until db has an answer,
 // its calls ask through their transaction tx.
 func mayBeInGroup(ctx context.Context, db *sql.DB, tx *sql.Tx) (bool, error) {
 	key := weak.Make(db)
-	if answer, known := groupPools.Load(key); known {
-		return answer.(bool), nil
+	if facts, known := groupPools.Load(key); known {
+		return facts.(serverFacts).inGroup, nil
 	}
 	const mode = "group_replication_single_primary_mode"
 	variables, err := showVariables(ctx, tx, mode, "version")
@@ -30,7 +39,8 @@ func mayBeInGroup(ctx context.Context, db *sql.DB, tx *sql.Tx) (bool, error) {
 	// The version comes last. Without it, the server has refused, or sql_select_limit has cut the
 	// list short.
 	answer := variables[mode] != "" || variables["version"] == ""
-	if _, known := groupPools.LoadOrStore(key, answer); !known {
+	facts := serverFacts{inGroup: answer, mariaDB: strings.Contains(variables["version"], "MariaDB")}
+	if _, known := groupPools.LoadOrStore(key, facts); !known {
 		runtime.AddCleanup(db, func(gone weak.Pointer[sql.DB]) { groupPools.Delete(gone) }, key)
 	}
 	return answer, nil

@@ -27,7 +27,10 @@ func TablePrefix(p string) fencelock.Option {
 }
 
 // tables are the quoted names of the tables.
-type tables struct{ locks, rows, fences string }
+type tables struct {
+	locks, rows, fences string
+	before              string // begins the text of each statement; see forStatementSQL
+}
 
 const (
 	defTables = "fencelock_"
@@ -60,7 +63,7 @@ func tablesOf(set option.Set) (tables, error) {
 		}
 		return q
 	}
-	return tables{name("locks"), name("rows"), name("fences")}, nil
+	return tables{locks: name("locks"), rows: name("rows"), fences: name("fences")}, nil
 }
 
 func quoteName(s string) string { return "`" + strings.ReplaceAll(s, "`", "``") + "`" }

@@ -66,7 +66,7 @@ var (
 		Postpone:  "UPDATE fencelock_locks SET expires_at = expires_at + interval '1 hour'",
 	}
 	MySQL = Dialect{
-		Waiters:   "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'INSERT%fencelock_rows%'",
+		Waiters:   "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE '%INSERT%fencelock_rows%' AND INFO NOT LIKE 'SELECT%'",
 		Admitters: "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'INSERT%fencelock_fences%' AND TIME > 0",
 		LockTable: "LOCK TABLES %s WRITE",
 		Unlock:    "UNLOCK TABLES",
