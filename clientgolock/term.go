@@ -108,7 +108,7 @@ func (l *Lock) setTimerLocked(t *term, d time.Duration, f func()) {
 func (l *Lock) stepDown(ctx context.Context) error {
 	l.mu.Lock()
 	t := l.term
-	// A pause can use up RenewDeadline without any call of Update, as in client-go 0.38.
+	// A pause can use up RenewDeadline without any call of Update.
 	clean := t != nil && t.leading() && !t.failing
 	if clean {
 		t.end()

@@ -151,7 +151,6 @@ func besideALearner(t *testing.T, code codes.Code) *clientv3.Client {
 	})
 }
 
-// The code that we see depends on the version of the client, so scripts/test-clients runs this, too.
 func TestEveryRequestThatALearnerHasRefusedIsSentAgain(t *testing.T) {
 	t.Parallel()
 	for _, code := range []codes.Code{codes.Unavailable, codes.FailedPrecondition} { // etcd 3.5 and 3.6

@@ -13,8 +13,6 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-// scripts/test-clients runs the tests of this file with each minor version of pgx.
-
 var queryModes = []pgx.QueryExecMode{
 	pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 	pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol,

@@ -393,7 +393,7 @@ func TestSetUpOfAClusterWhoseSlotsMove(t *testing.T) {
 	}
 }
 
-// go-redis reloads its slot map only every 10 s, or every minute since 9.22.
+// go-redis reloads its slot map only once a minute.
 func TestLocksSurviveAMasterThatHangs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make test-long runs it")

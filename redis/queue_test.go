@@ -411,7 +411,7 @@ func TestAWaiterThatWasCutOffGivesTheLockBack(t *testing.T) {
 			t.Parallel()
 			s := testserver.StartRedis(t)
 			p := testserver.NewProxy(t, s.Addr())
-			// With its retries, a newer go-redis dials for so long that a call would outlast the cut.
+			// With its retries, go-redis dials for so long that a call would outlast the cut.
 			cut := dial(t, p.Addr(), func(o *goredis.Options) { o.MaxRetries = -1 })
 			holder, l := open(t, dial(t, s.Addr())), open(t, c.client(dial(t, s.Addr()), cut))
 			lock, other := acquire(t, holder, "n"), acquire(t, holder, "other")

@@ -10,7 +10,7 @@ import (
 	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
-// Newer versions of go-redis would subscribe on a replica, where the scripts do not see it.
+// By itself, go-redis would subscribe on a replica, where the scripts do not see it.
 func TestReadersSeeAWriterWhoseClientReadsFromReplicas(t *testing.T) {
 	t.Parallel()
 	pair := testserver.RedisPair(t)

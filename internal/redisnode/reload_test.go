@@ -18,8 +18,7 @@ import (
 	"github.com/fencelock/fencelock/internal/backoff"
 )
 
-// No test dials these addresses. Some versions of go-redis would look up a host name, or rewrite a
-// loopback address.
+// No test dials these addresses. go-redis could look up a host name, or rewrite a loopback address.
 const (
 	oldMaster  = "192.0.2.1:6379"
 	newMaster  = "192.0.2.2:6379"

@@ -34,7 +34,6 @@ func (b *inbox) has(want ...string) func() bool {
 	}
 }
 
-// channel is long enough for every version of go-redis; see Subscribe.
 const channel = "a channel"
 
 func TestSubscribeReturnsWhenTheServerKnowsIt(t *testing.T) {

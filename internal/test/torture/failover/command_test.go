@@ -17,7 +17,7 @@ import (
 	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
-// commandEnv names the program fencelock, built with its own versions of the clients.
+// commandEnv names the program fencelock.
 const commandEnv = "FENCELOCK_TEST_COMMAND"
 
 // commands are processes of fencelock run. Without a URL, they do nothing.

@@ -1,5 +1,3 @@
-//go:build newest
-
 package pg_test
 
 import (
@@ -13,9 +11,7 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-// pgx may still change New2, so only scripts/test-newest builds this test. It selects the test by
-// the word Conformance.
-func TestConformanceOfAPoolOfNew2(t *testing.T) {
+func TestAPoolOfNew2HasAllButSessionLocksAndWakeUps(t *testing.T) {
 	t.Parallel()
 	pool, err := pgxpool.New2(long(t), database(t).URL(), pgxpool.Options{})
 	require.NoError(t, err)
