@@ -36,7 +36,7 @@ func New(s Store, opts ...fencelock.Option) (*Locker, error) {
 	}
 	// A slot must be claimed within a tenth of the period, and the first use of a name takes 2 s.
 	set.Scheduling.MinPeriod = 30 * time.Second
-	if set.Own(localExpiryKey) != nil {
+	if set.Has(localExpiryKey) {
 		set.Scheduling.Refusal = "with cas.LocalExpiry, a single attempt cannot take over from a " +
 			"replica that has died; use a Locker without that option, or redis.New or pg.NewLease"
 	}
@@ -44,14 +44,14 @@ func New(s Store, opts ...fencelock.Option) (*Locker, error) {
 }
 
 func newDriver(s Store, set option.Set) lease.Driver {
-	d := &driver{records: records{store: s, localExpiry: set.Own(localExpiryKey) != nil}}
+	d := &driver{records: records{store: s, localExpiry: set.Has(localExpiryKey)}}
 	if w, ok := s.(Watcher); ok {
 		return wakingDriver{d, w}
 	}
 	return d
 }
 
-const localExpiryKey option.Key = "cas.LocalExpiry"
+const localExpiryKey option.Of[bool] = "cas.LocalExpiry"
 
 // LocalExpiry keeps the store's clock from ending a lock that is held. The Locker then takes a lock
 // from a crashed holder only after it has itself seen the record unchanged for a TTL, so the one

@@ -36,7 +36,7 @@ var levelsByName = map[string]sql.IsolationLevel{
 }
 
 func levelOf(set option.Set) sql.IsolationLevel {
-	level, _ := set.Own(isolationKey).(sql.IsolationLevel)
+	level, _ := set.Own(isolationKey)
 	return level
 }
 

@@ -15,7 +15,7 @@ import (
 //go:embed schema.sql
 var schema string
 
-const prefixKey option.Key = "mysql.TablePrefix"
+const prefixKey option.Of[string] = "mysql.TablePrefix"
 
 // TablePrefix sets the beginning of the names of the tables. The default is "fencelock_". It may
 // contain a database, as in "locks.fencelock_", and must do so if your code switches the database
@@ -39,7 +39,7 @@ const (
 
 // splitTablePrefix returns the two parts of the option. database is empty if it names none.
 func splitTablePrefix(set option.Set) (database, prefix string) {
-	p, given := set.Own(prefixKey).(string)
+	p, given := set.Own(prefixKey)
 	if !given {
 		p = defTables
 	}
@@ -48,7 +48,7 @@ func splitTablePrefix(set option.Set) (database, prefix string) {
 }
 
 func tablesOf(set option.Set) (tables, error) {
-	p, _ := set.Own(prefixKey).(string)
+	p, _ := set.Own(prefixKey)
 	database, prefix := splitTablePrefix(set)
 	if database == "" && strings.Contains(p, ".") {
 		return tables{}, fmt.Errorf("option TablePrefix(%.130q): the name of the database before the dot is empty", p)

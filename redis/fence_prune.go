@@ -27,7 +27,7 @@ import (
 // TTL cannot do this, because it deletes a record without a trace.
 
 const (
-	prunableKey option.Key = "redis.Prunable"
+	prunableKey option.Of[bool] = "redis.Prunable"
 
 	shortestAge = 10 * time.Minute // twice as long as a client may repeat a request
 	pruneBatch  = 100              // records in one pipeline, for which other clients wait

@@ -16,7 +16,7 @@ import (
 // lock is released again.
 var ErrReplicas = errors.New("redis: too few replicas confirmed the lock in time")
 
-const minReplicasKey option.Key = "redis.MinReplicas"
+const minReplicasKey option.Of[replicas] = "redis.MinReplicas"
 
 // replicas is the value of the option MinReplicas. Without it, n is 0.
 type replicas struct {
@@ -35,7 +35,7 @@ func MinReplicas(n int, timeout time.Duration) fencelock.Option {
 }
 
 func replicasOf(set option.Set, node *redisnode.Node) (replicas, error) {
-	r, ok := set.Own(minReplicasKey).(replicas)
+	r, ok := set.Own(minReplicasKey)
 	if !ok {
 		return replicas{}, nil
 	}

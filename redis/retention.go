@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	retentionKey option.Key = "redis.Retention"
+	retentionKey option.Of[time.Duration] = "redis.Retention"
 
 	defaultRetention  = 10 * time.Minute // twice as long as a client may repeat a request
 	shortestRetention = time.Minute      // the state also answers releases that are repeated
@@ -31,7 +31,7 @@ func Retention(d time.Duration) fencelock.Option {
 
 // retentionOf returns the option as the scripts take it: in ms, or empty for the default.
 func retentionOf(set option.Set) (string, error) {
-	d, given := set.Own(retentionKey).(time.Duration)
+	d, given := set.Own(retentionKey)
 	if !given {
 		return "", nil
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
@@ -36,9 +37,9 @@ func (*recordingTx) IsReady() bool      { return true }
 func requireOptionRefused(t *testing.T, name string, opt fencelock.Option) {
 	t.Helper()
 	names, opts := []string{"a"}, []fencelock.Option{opt}
-	_, err := NewFenceCall("pg.WithFence", names, []fencelock.Token{1}, opts, "isolation")
+	_, err := NewFenceCall("pg.WithFence", names, []fencelock.Token{1}, opts, option.Of[string]("isolation"))
 	require.ErrorContains(t, err, "pg.WithFence: option "+name)
-	_, err = NewTxLockCall("pg.WithTxLock", names, opts, "isolation")
+	_, err = NewTxLockCall("pg.WithTxLock", names, opts, option.Of[string]("isolation"))
 	require.ErrorContains(t, err, "pg.WithTxLock: option "+name)
 }
 

@@ -59,8 +59,8 @@ const (
 )
 
 const (
-	schemaKey option.Key = "pg.Schema"
-	prefixKey option.Key = "pg.TablePrefix"
+	schemaKey option.Of[string] = "pg.Schema"
+	prefixKey option.Of[string] = "pg.TablePrefix"
 )
 
 // OptionKeys are the keys of [Schema] and [TablePrefix], for lease.Options.
@@ -95,14 +95,14 @@ var tablesAt sync.Map
 
 // TablesOf returns the tables that the options Schema and TablePrefix describe.
 func TablesOf(set option.Set) (*Tables, error) {
-	prefix, given := set.Own(prefixKey).(string)
+	prefix, given := set.Own(prefixKey)
 	if !given {
 		prefix = defaultPrefix
 	}
 	if err := checkIdentifier(prefix + string(fencesTable)); err != nil { // no name is longer
 		return nil, fmt.Errorf("option TablePrefix(%.80q): %w", prefix, err)
 	}
-	schema, given := set.Own(schemaKey).(string)
+	schema, given := set.Own(schemaKey)
 	if given {
 		if err := checkIdentifier(schema); err != nil {
 			return nil, fmt.Errorf("option Schema(%.80q): %w", schema, err)

@@ -9,11 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 )
 
 func TestAFenceThatGetsNoTurnBeginsNoTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		call, err := NewFenceCall("pg.WithFence", []string{"a"}, []fencelock.Token{1}, nil, "isolation")
+		call, err := NewFenceCall("pg.WithFence", []string{"a"}, []fencelock.Token{1}, nil, option.Of[string]("isolation"))
 		require.NoError(t, err)
 		pool := new(int)
 		for range 2 { // one runs, and one waits on the server

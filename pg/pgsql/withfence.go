@@ -75,7 +75,7 @@ func withFences(
 	return pgstore.WithFences(ctx, call, db, db.Stats().MaxOpenConnections, run)
 }
 
-const isolationKey option.Key = "pgsql.Isolation"
+const isolationKey option.Of[sql.IsolationLevel] = "pgsql.Isolation"
 
 // Isolation is the isolation level of [WithFence] or [WithTxLock]. The default is that of the
 // database, usually READ COMMITTED. Under a stricter level, WithFence fails with SQLSTATE 40001 if
