@@ -19,8 +19,8 @@ func asPruner(t *testing.T, s *testserver.MySQL) func(*driver.Config) {
 	user := s.Strings("SELECT DATABASE()")[0] // unique on the shared server
 	s.Exec("CREATE USER " + user + " IDENTIFIED BY 'secret'")
 	t.Cleanup(func() { s.Exec("DROP USER " + user) })
-	s.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON fencelock_locks TO " + user)
-	s.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON fencelock_rows TO " + user)
+	s.Exec("GRANT SELECT, DELETE ON fencelock_locks TO " + user)
+	s.Exec("GRANT SELECT, DELETE ON fencelock_rows TO " + user)
 	s.Exec("GRANT SELECT, DELETE ON fencelock_fences TO " + user)
 	return func(c *driver.Config) { c.User, c.Passwd = user, "secret" }
 }

@@ -41,7 +41,7 @@ func (l nameLock) tryRow(ctx context.Context) (found bool, err error) {
 	switch err = l.tx.row(ctx, l.tables.text(tryRowSQL, l.values), new(int)); {
 	case errors.Is(err, sql.ErrNoRows):
 		return false, nil
-	case number(err) == errNoWait || number(err) == errLockWait:
+	case refusedToWait(err):
 		return false, &sqlkit.Refusal{Obstacle: sqlkit.Locked, Held: l.name}
 	}
 	return err == nil, err
@@ -56,30 +56,45 @@ func (l nameLock) createRow(ctx context.Context) error {
 	return err
 }
 
-// lockCounter keeps leases from beginning, and issues the token of the transaction.
+// lockCounter keeps leases from beginning, issues the token of the transaction, and shuts the
+// former holders of the name out.
 func (l nameLock) lockCounter(ctx context.Context) (fencelock.Token, error) {
 	token, err := l.issue(ctx, lockCounterSQL)
-	if err != nil || token != 0 {
-		return token, err
+	if err != nil {
+		return 0, err
 	}
-	return l.shutOutLockers(ctx)
+	if token == 0 {
+		return l.shutOutLockers(ctx)
+	}
+	return token, l.outdateTokens(ctx)
 }
 
-// lockCounterAndFence is lockCounter that also shuts out the holders of other backends.
+// lockCounterAndFence is lockCounter for a lockStep, which may already have raised the counter.
 func (l nameLock) lockCounterAndFence(ctx context.Context) error {
-	if !l.raised {
-		token, err := l.issue(ctx, lockCounterSQL)
-		if err != nil {
-			return err
-		}
-		if token == 0 {
-			_, err = l.shutOutLockers(ctx)
-			return err
-		}
+	if l.raised {
+		return l.outdateTokens(ctx)
 	}
+	_, err := l.lockCounter(ctx)
+	return err
+}
+
+// outdateTokens shuts out the holders whose lock is on another backend.
+func (l nameLock) outdateTokens(ctx context.Context) error {
 	_, err := l.exec(ctx, outdateTokensSQL)
 	return err
 }
+
+// fenceIsLocked reports whether another transaction has the fence record of the name. After an
+// error, it reports false.
+func (l nameLock) fenceIsLocked(ctx context.Context) bool {
+	if _, err := l.exec(ctx, openFencesSQL); err != nil {
+		return false
+	}
+	return refusedToWait(l.tx.row(ctx, l.tables.text(tryFenceSQL, l.values), new(int)))
+}
+
+// refusedToWait reports whether NOWAIT has met a lock. On MariaDB, that may be the lock of a table.
+func refusedToWait(err error) bool { return number(err) == errNoWait || number(err) == errLockWait }
 
 // issue returns the token that a statement has issued, or 0.
 func (l nameLock) issue(ctx context.Context, text statement) (fencelock.Token, error) {

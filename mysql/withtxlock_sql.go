@@ -11,6 +11,9 @@ const (
 	// tryRowSQL locks the row of a name if it exists, and fails at once if somebody else has it.
 	tryRowSQL statement = `SELECT 1 FROM $rows WHERE lock_key = $key LIMIT 1 FOR UPDATE NOWAIT`
 
+	// tryFenceSQL is tryRowSQL for the fence record.
+	tryFenceSQL statement = `SELECT 1 FROM $fences WHERE lock_key = $key LIMIT 1 FOR UPDATE NOWAIT`
+
 	// chainSQL commits, and begins a transaction with the same isolation level.
 	chainSQL statement = `COMMIT AND CHAIN NO RELEASE`
 
