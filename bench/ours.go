@@ -9,7 +9,8 @@ import (
 )
 
 // Our calls get the options that the pages pass, because Wait changes the requests of WithTxLock.
-// It is longer than on the pages, so that our waiters do not give up before those of a peer.
+// It is longer than on the pages, so that our waiters do not give up before those of a peer. The
+// limit of a peer is the deadline of its ctx, which costs it no request.
 var (
 	wait    = fencelock.Wait(time.Minute)
 	workTTL = fencelock.TTL(10 * time.Second)

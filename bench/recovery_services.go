@@ -63,7 +63,7 @@ var services = []service{
 	{"fencelock/pgsql.NewLease", "pg", 1, 3, servePgsql},
 	{"GET_LOCK", "mysql", 1, 3, serveGetLock},
 	{pgTableName, "pg", 1, 3, servePGTable},
-	{"fencelock/mysql.NewLease", "mysql", 1, 3, serveMySQL(mysql.NewLease)},
+	{"fencelock/mysql.NewLease", "mysql", 1, 3, serveMySQL(mysql.NewLease, workTTL)},
 	{"cart-20: " + pgTableName, "pg", 20, 3, servePGTable},
 	{"fencelock/redlock-3", "redlock-3", 1, 3, serveRedlock},
 	{"redsync-3", "redlock-3", 1, 3, serveRedsync},
@@ -95,14 +95,15 @@ func limited(open openHandler) openHandler {
 	}
 }
 
-func ourHandler(l fencelock.Locker, work func(context.Context) error) handler {
+func ourHandler(l fencelock.Locker, work func(context.Context) error, opts ...fencelock.Option) handler {
+	opts = append([]fencelock.Option{wait}, opts...)
 	return handler{locker: l, job: func(ctx context.Context, names []string) error {
 		if len(names) == 1 {
 			return fencelock.WithLock(ctx, l, names[0],
-				func(ctx context.Context, _ fencelock.Token) error { return work(ctx) })
+				func(ctx context.Context, _ fencelock.Token) error { return work(ctx) }, opts...)
 		}
 		return fencelock.WithLocks(ctx, l, names,
-			func(ctx context.Context, _ []fencelock.Token) error { return work(ctx) })
+			func(ctx context.Context, _ []fencelock.Token) error { return work(ctx) }, opts...)
 	}}
 }
 
@@ -112,7 +113,7 @@ func servePG(_ context.Context, addrs []string) (handler, error) {
 		return handler{}, err
 	}
 	l, err := pg.NewLease(p)
-	return ourHandler(l, p.Ping), err
+	return ourHandler(l, p.Ping, workTTL), err
 }
 
 func servePGAdvisory(_ context.Context, addrs []string) (handler, error) {
@@ -131,30 +132,30 @@ func servePgsql(_ context.Context, addrs []string) (handler, error) {
 	}
 	db.SetMaxOpenConns(servicePool)
 	l, err := pgsql.NewLease(db, schema)
-	return ourHandler(l, db.PingContext), err
+	return ourHandler(l, db.PingContext, workTTL), err
 }
 
-func serveMySQL(create func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error)) openHandler {
+func serveMySQL(create func(*sql.DB, ...fencelock.Option) (*mysql.Locker, error), opts ...fencelock.Option) openHandler {
 	return func(_ context.Context, addrs []string) (handler, error) {
 		db, err := mysqlPool(servicePool).open(addrs)
 		if err != nil {
 			return handler{}, err
 		}
 		l, err := create(db)
-		return ourHandler(l, db.PingContext), err
+		return ourHandler(l, db.PingContext, opts...), err
 	}
 }
 
 func serveRedis(_ context.Context, addrs []string) (handler, error) {
 	c := goredis.NewClient(&goredis.Options{Addr: addrs[0], PoolSize: servicePool})
 	l, err := redis.New(c)
-	return ourHandler(l, func(ctx context.Context) error { return c.Ping(ctx).Err() }), err
+	return ourHandler(l, func(ctx context.Context) error { return c.Ping(ctx).Err() }, workTTL), err
 }
 
 func serveRedlock(_ context.Context, addrs []string) (handler, error) {
 	nodes := serviceNodes(addrs)
 	l, err := redlock.New(nodes)
-	return ourHandler(l, func(ctx context.Context) error { return nodes[0].Ping(ctx).Err() }), err
+	return ourHandler(l, func(ctx context.Context) error { return nodes[0].Ping(ctx).Err() }, workTTL), err
 }
 
 func serviceNodes(addrs []string) (nodes []goredis.UniversalClient) {
@@ -170,7 +171,7 @@ func serveMongo(_ context.Context, addrs []string) (handler, error) {
 		return handler{}, err
 	}
 	l, err := mongolock.New(c.Collection)
-	return ourHandler(l, c.ping), err
+	return ourHandler(l, c.ping, workTTL), err
 }
 
 func (c collection) ping(ctx context.Context) error { return c.Database().Client().Ping(ctx, nil) }
@@ -178,6 +179,6 @@ func (c collection) ping(ctx context.Context) error { return c.Database().Client
 func serveWithTxLock(_ context.Context, addrs []string) (handler, error) {
 	p, err := poolOf(addrs, servicePool)
 	return handler{job: func(ctx context.Context, names []string) error {
-		return pg.WithTxLock(ctx, p, names[0], func(tx pgx.Tx) error { return tx.Conn().Ping(ctx) })
+		return pg.WithTxLock(ctx, p, names[0], func(tx pgx.Tx) error { return tx.Conn().Ping(ctx) }, wait)
 	}}, err
 }

@@ -15,14 +15,14 @@ import (
 
 func (s pgxStore) lockingWith(lock func(context.Context, pgx.Tx, string) error) lockingStore {
 	with := func(ctx context.Context, name string, fn func(pgx.Tx) error) error {
-		return pgx.BeginFunc(context.WithoutCancel(ctx), s.pool, lockThen(ctx, lock, name, fn))
+		return pgx.BeginFunc(ctx, s.pool, lockThen(ctx, lock, name, fn))
 	}
 	return txCaller[pgx.Tx]{s, with, s.update}
 }
 
 func (s sqlStore) lockingWith(lock func(context.Context, *sql.Tx, string) error) lockingStore {
 	with := func(ctx context.Context, name string, fn func(*sql.Tx) error) error {
-		return s.transact(context.WithoutCancel(ctx), lockThen(ctx, lock, name, fn))
+		return s.transact(ctx, lockThen(ctx, lock, name, fn))
 	}
 	return txCaller[*sql.Tx]{s, with, s.update}
 }
