@@ -18,22 +18,22 @@
 // The locks, rules, errors and options are those of your database's package, such as
 // [pgsql.Isolation] or [mysql.ErrCommitUnknown]. In addition:
 //
-//   - Inside the function, use only tx. It has the conditions, hooks and plugins of db, and the
-//     ctx of the call. tx.Transaction makes a savepoint. Commit or Rollback makes the call fail.
+//   - Inside the function, use only tx. It has the conditions, hooks and plugins of db. Its context
+//     is the ctx of the call, with any further values that db has got from WithContext.
+//   - tx.Transaction makes a savepoint. Do not call Begin, Commit or Rollback, nor Connection,
+//     which leaves the transaction.
+//   - tx.Statement.ConnPool is the *sql.Tx, also with PrepareStmt. Pass it to libraries that must
+//     write in the same transaction, such as a job queue.
 //   - Return the Error of each statement. On MySQL, the others commit if you ignore one.
 //   - db must not be a transaction, because ours would commit without it.
-//   - All statements run on the database that you have given to gorm.Open, also with dbresolver.
-//     For the data of another source, open a *gorm.DB on that one.
+//   - All statements run on the *sql.DB of gorm.Open, also with dbresolver. For the data of another
+//     source, open a *gorm.DB on that one. A ConnPool of another type is refused.
 //   - TranslateError applies to your statements, but not to COMMIT. DefaultTransactionTimeout does
 //     not apply, so give the ctx a deadline.
 package gormlock
 
 import (
 	"context"
-	"database/sql"
-	"errors"
-	"fmt"
-	"sync/atomic"
 
 	"gorm.io/gorm"
 
@@ -99,94 +99,4 @@ func WithFences(
 		return err
 	}
 	return call(ctx, pool, names, tokens, adapt(ctx, db, fn), opts...)
-}
-
-// choose returns the function for the dialect of db, and the pool to give it.
-func choose[F any](function string, db *gorm.DB, forPostgres, forMySQL F) (f F, _ *sql.DB, _ error) {
-	pool, err := poolOf(db)
-	switch {
-	case err != nil:
-	case db.Name() == "postgres":
-		return forPostgres, pool, nil
-	case db.Name() == "mysql":
-		return forMySQL, pool, nil
-	default:
-		err = fmt.Errorf("the dialect is %q, but must be postgres or mysql, also in tests", db.Name())
-	}
-	return f, nil, fmt.Errorf("fencelock: gormlock.%s: %w", function, err)
-}
-
-// poolOf returns the pool that gorm.Open has got. It does not follow a clause of dbresolver, which
-// picks one of several sources at random, so each could have a holder.
-func poolOf(db *gorm.DB) (*sql.DB, error) {
-	if db == nil || db.Statement == nil {
-		return nil, errors.New("the *gorm.DB is nil, or was not opened")
-	}
-	if db.Error != nil {
-		return nil, db.Error
-	}
-	pool, err := unwrap(db.Statement.ConnPool)
-	if err != nil {
-		return nil, err
-	}
-	if opened, _ := unwrap(db.ConnPool); opened != pool {
-		return nil, errors.New("the *gorm.DB was switched to another pool, as by dbresolver; " +
-			"call gorm.Open for the primary that has the data, and pass that without such a clause")
-	}
-	return pool, nil
-}
-
-// unwrap is stricter than gorm.DB.DB, which also finds the pool behind a transaction or a wrapper.
-func unwrap(pool gorm.ConnPool) (*sql.DB, error) {
-	switch pool := pool.(type) {
-	case *sql.DB:
-		return pool, nil
-	case *gorm.PreparedStmtDB:
-		return unwrap(pool.ConnPool)
-	case gorm.TxCommitter:
-		return nil, errors.New("the *gorm.DB is a transaction, and ours would commit without it; " +
-			"make this call the outer one, and give WithTxLocks or WithFences all the names")
-	}
-	return nil, fmt.Errorf("the ConnPool is a %T, which our transaction would bypass; "+
-		"it must be a *sql.DB", pool)
-}
-
-// adapt turns fn into a function for package pgsql or mysql, which refuse nil.
-func adapt(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) func(*sql.Tx) error {
-	if fn == nil {
-		return nil
-	}
-	return func(tx *sql.Tx) error {
-		lent := &lentTx{Tx: tx}
-		// Clauses gives the conditions with which a query of db would start, such as a tenant's.
-		// WithContext alone would bring back those that Session(NewDB) has dropped.
-		session := db.Clauses().WithContext(ctx)
-		session.Statement.ConnPool = lent
-		if err := fn(session); err != nil {
-			return err
-		}
-		if lent.ended.Load() {
-			return errEnded
-		}
-		return session.Error // after a failed RollbackTo, GORM has skipped all later statements
-	}
-}
-
-var errEnded = errors.New("fencelock: gormlock: the function has called Commit or Rollback; " +
-	"return nil or an error instead, and use tx.Transaction for a part of the work")
-
-// lentTx is a transaction that the function cannot end. In a transaction, GORM's Begin fails, but
-// Commit on its result would still commit all earlier writes and free the lock.
-type lentTx struct {
-	*sql.Tx
-	ended atomic.Bool // the function has tried
-}
-
-var _ gorm.Tx = (*lentTx)(nil) // or dbresolver and PrepareStmt would leave the transaction
-
-func (tx *lentTx) Commit() error { return tx.Rollback() }
-
-func (tx *lentTx) Rollback() error {
-	tx.ended.Store(true)
-	return errEnded
 }

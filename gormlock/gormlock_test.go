@@ -6,7 +6,6 @@ import (
 	"errors"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -15,14 +14,11 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
-	"gorm.io/plugin/dbresolver"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/gormlock"
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
-	"github.com/fencelock/fencelock/mysql"
-	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
 // GORM cannot stop the goroutine of its cache for PrepareStmt.
@@ -109,6 +105,25 @@ func undone(fn func(*gorm.DB) error) func(*gorm.DB) error {
 	}
 }
 
+// guard runs a function in a transaction of db.
+type guard func(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) error
+
+// guards has each call of the package that takes a function.
+var guards = map[string]guard{
+	"WithTxLock": func(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) error {
+		return gormlock.WithTxLock(ctx, db, "a", fn)
+	},
+	"WithTxLocks": func(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) error {
+		return gormlock.WithTxLocks(ctx, db, []string{"b", "c"}, fn)
+	},
+	"WithFence": func(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) error {
+		return gormlock.WithFence(ctx, db, "d", 1, fn)
+	},
+	"WithFences": func(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) error {
+		return gormlock.WithFences(ctx, db, []string{"e", "f"}, []fencelock.Token{1, 1}, fn)
+	},
+}
+
 func TestTheExampleRuns(t *testing.T) {
 	server := testserver.SharedPostgres(t).NewDatabase(t)
 	t.Setenv("DATABASE_URL", server.URL())
@@ -145,130 +160,5 @@ func TestLocksAndFencesGuardTheFunction(t *testing.T) {
 		require.ErrorIs(t, gormlock.WithFence(ctx, db, "1", 7, add(9, 1)), gorm.ErrRecordNotFound)
 		require.ErrorIs(t, gormlock.WithFence(ctx, db, "1", 6, move), fencelock.ErrStale)
 		require.Equal(t, []int64{139, 111}, balances(t, db))
-	})
-}
-
-func TestHooksSavepointsAndSessionsStayInTheTransaction(t *testing.T) {
-	onEachSetUp(t, func(t *testing.T, open opener) {
-		ctx, db := t.Context(), open()
-		work := func(tx *gorm.DB) error {
-			require.Equal(t, ctx, tx.Statement.Context)
-			require.ErrorIs(t, tx.Transaction(undone(add(1, 50))), errUndo)
-			require.Error(t, tx.Connection(add(1, 50)), "that would be outside the transaction")
-			return errors.Join(
-				tx.Transaction(add(1, 1)),
-				add(2, 1)(tx.Session(&gorm.Session{PrepareStmt: true})),
-				tx.CreateInBatches([]wallet{{ID: 3}, {ID: 4}}, 1).Error,
-				gorm.G[wallet](tx).Create(ctx, &wallet{ID: 5}))
-		}
-		audits := func() (n int64) {
-			require.NoError(t, db.Model(&audit{}).Count(&n).Error)
-			return n
-		}
-		require.ErrorIs(t, gormlock.WithFence(ctx, db, "n", 1, undone(work)), errUndo)
-		require.Equal(t, []int64{100, 100}, balances(t, db))
-		require.Zero(t, audits())
-		require.NoError(t, gormlock.WithTxLock(ctx, db, "m", work))
-		require.Equal(t, []int64{101, 101, 0, 0, 0}, balances(t, db))
-		require.EqualValues(t, 3, audits())
-	})
-}
-
-func TestTheConditionsOfTheHandleApply(t *testing.T) {
-	onEachSetUp(t, func(t *testing.T, open opener) {
-		db := open()
-		ofTenant := func(db *gorm.DB) *gorm.DB { return db.Where("tenant = 2") }
-		for _, scoped := range []*gorm.DB{ofTenant(db), db.Scopes(ofTenant).WithContext(t.Context())} {
-			require.NoError(t, gormlock.WithTxLock(t.Context(), scoped, "n", func(tx *gorm.DB) error {
-				require.ErrorIs(t, add(1, 1)(tx), gorm.ErrRecordNotFound)
-				return add(2, 1)(tx)
-			}))
-			require.Len(t, balances(t, scoped), 1, "the handle is not bound to the transaction")
-		}
-		fresh := ofTenant(db).Session(&gorm.Session{NewDB: true})
-		require.NoError(t, gormlock.WithTxLock(t.Context(), fresh, "n", add(1, 1)))
-		require.Equal(t, []int64{101, 102}, balances(t, db))
-	})
-}
-
-func TestTheFunctionCannotEndTheTransaction(t *testing.T) {
-	onEachSetUp(t, func(t *testing.T, open opener) {
-		db := open()
-		for _, end := range []func(*gorm.DB){
-			func(tx *gorm.DB) { tx.Begin().Commit() },
-			func(tx *gorm.DB) { tx.Rollback() },
-			func(tx *gorm.DB) { tx.Session(&gorm.Session{PrepareStmt: true}).Commit() },
-		} {
-			require.ErrorContains(t, gormlock.WithTxLock(t.Context(), db, "n", func(tx *gorm.DB) error {
-				defer end(tx)
-				return add(1, -1)(tx)
-			}), "has called Commit or Rollback")
-		}
-		require.Error(t, gormlock.WithTxLock(t.Context(), db, "n", func(tx *gorm.DB) error {
-			defer tx.RollbackTo("missing")
-			return add(1, -1)(tx)
-		}))
-		require.Equal(t, []int64{100, 100}, balances(t, db))
-	})
-}
-
-func TestWithDBResolverAllRunsOnThePrimary(t *testing.T) {
-	onEachSetUp(t, func(t *testing.T, open opener) {
-		ctx, primary, replica := t.Context(), open(), open()
-		resolved := func(first *gorm.DB, sources ...gorm.Dialector) *gorm.DB {
-			db, err := gorm.Open(dialectorOf(t, first), &gorm.Config{PrepareStmt: first.PrepareStmt})
-			require.NoError(t, err)
-			require.NoError(t, db.Use(dbresolver.Register(dbresolver.Config{
-				Sources: sources, Replicas: []gorm.Dialector{dialectorOf(t, replica)},
-				Policy: dbresolver.StrictRoundRobinPolicy(),
-			})))
-			return db
-		}
-		job := func(tx *gorm.DB) error {
-			return errors.Join(add(1, 1)(tx), add(1, 1)(tx.Clauses(dbresolver.Read).WithContext(ctx)))
-		}
-		db := resolved(primary)
-		withTwo := resolved(primary, dialectorOf(t, open()), dialectorOf(t, open()))
-		for _, right := range []*gorm.DB{db, db.Clauses(dbresolver.Write), withTwo} {
-			require.NoError(t, gormlock.WithTxLock(ctx, right, "n", job))
-		}
-		for _, wrong := range []*gorm.DB{
-			db.Clauses(dbresolver.Read), withTwo.Clauses(dbresolver.Write), withTwo.Clauses(dbresolver.Write),
-		} {
-			require.ErrorContains(t, gormlock.WithTxLock(ctx, wrong, "n", job), "another pool")
-		}
-		require.Equal(t, []int64{106, 100}, balances(t, primary))
-		require.Equal(t, []int64{100, 100}, balances(t, db), "other reads still go to the replica")
-	})
-}
-
-type renamed struct{ gorm.Dialector }
-
-func (renamed) Name() string { return "sqlite" }
-
-func TestWrongArgumentsAreRefused(t *testing.T) {
-	onEachSetUp(t, func(t *testing.T, open opener) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		db := open()
-		call := func(db *gorm.DB) error { return gormlock.WithTxLock(ctx, db, "n", add(1, 1)) }
-		require.ErrorContains(t, db.Transaction(call), "is a transaction")
-		require.ErrorContains(t, gormlock.WithTxLock(ctx, db, "n", call), "is a transaction")
-		require.ErrorContains(t, db.Connection(call), "*sql.Conn")
-		require.ErrorContains(t, call(nil), "nil")
-		require.ErrorContains(t, call(&gorm.DB{}), "not opened")
-		require.ErrorIs(t, call(db.First(&wallet{}, 9)), gorm.ErrRecordNotFound)
-		require.ErrorContains(t, gormlock.WithTxLock(ctx, db, "n", nil), "nil")
-		sqlite := db.Session(&gorm.Session{})
-		sqlite.Dialector = renamed{db.Dialector}
-		require.ErrorContains(t, gormlock.Migrate(ctx, sqlite), `the dialect is "sqlite"`)
-
-		own, other := pgsql.Isolation(sql.LevelSerializable), mysql.Isolation(sql.LevelSerializable)
-		if db.Name() == "mysql" {
-			own, other = other, own
-		}
-		require.ErrorContains(t, gormlock.WithTxLock(ctx, db, "n", add(1, 1), other), "Isolation")
-		require.NoError(t, gormlock.WithTxLock(ctx, db, "n", add(1, 1), own))
-		require.Equal(t, []int64{101, 100}, balances(t, db))
 	})
 }
