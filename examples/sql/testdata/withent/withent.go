@@ -4,15 +4,20 @@ package withent
 //go:generate go tool ent generate ./ent/schema
 
 import (
+	"context"
 	"database/sql"
 
 	"github.com/fencelock/fencelock/examples/sql/testdata/withent/ent"
+	"github.com/fencelock/fencelock/pg/pgsql"
 )
 
-// inEnt turns fn into the function of WithTxLock or WithFence. It needs the file ent/intx.go.
-//
-// Do not close the client that fn gets. Do not begin a transaction on it either, because that
-// transaction's Rollback would do nothing; return an error instead.
-func inEnt(client *ent.Client, fn func(*ent.Client) error) func(*sql.Tx) error {
-	return func(tx *sql.Tx) error { return fn(client.InTx(tx)) }
+// addWithEnt needs the method InTx of the file ent/intx.go. db is the pool of client.
+func addWithEnt(ctx context.Context, db *sql.DB, client *ent.Client, id string, n int64) error {
+	return pgsql.WithTxLock(ctx, db, "invoices/"+id, client.InTx(func(tx *ent.Client) error {
+		v, err := tx.Invoice.Get(ctx, id)
+		if err != nil {
+			return err
+		}
+		return v.Update().SetTotal(v.Total + n).Exec(ctx)
+	}))
 }

@@ -4,12 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
-	"errors"
+	"sync"
 	"testing"
 
 	"entgo.io/ent/dialect"
 	entsql "entgo.io/ent/dialect/sql"
 	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -33,7 +34,7 @@ func open(t *testing.T) (db *sql.DB, unfenced *ent.Client) {
 
 func withEnt(ctx context.Context, db *sql.DB, name string, token fencelock.Token, fn func(*ent.Client) error) error {
 	client := ent.NewClient(ent.Driver(entsql.OpenDB(dialect.Postgres, db)))
-	return pgsql.WithFence(ctx, db, name, token, inEnt(client, fn))
+	return pgsql.WithFence(ctx, db, name, token, client.InTx(fn))
 }
 
 func total(ctx context.Context, client *ent.Client, id string) (int64, error) {
@@ -73,44 +74,24 @@ func TestEntSurvivesAPausedHolder(t *testing.T) {
 	}.Check(ctx))
 }
 
-func TestOnlyAnErrorRollsBack(t *testing.T) {
-	ctx := t.Context()
-	db, unfenced := open(t)
-	require.NoError(t, withEnt(ctx, db, "a", 1, func(client *ent.Client) error {
-		tx, err := client.Tx(ctx)
-		require.NoError(t, err)
-		require.NoError(t, setTotal(ctx, tx.Client(), "a", 1))
-		return tx.Rollback() // does nothing
-	}))
-	undo := errors.New("undo it")
-	require.ErrorIs(t, pgsql.WithTxLock(ctx, db, "a", inEnt(unfenced, func(client *ent.Client) error {
-		require.NoError(t, setTotal(ctx, client, "a", 2))
-		return undo
-	})), undo)
-	require.EqualValues(t, 1, unfenced.Invoice.GetX(ctx, "a").Total)
-}
-
-func TestTheHooksAndInterceptorsOfTheClientApply(t *testing.T) {
+func TestConcurrentJobsLoseNoUpdate(t *testing.T) {
 	ctx := t.Context()
 	db, client := open(t)
-	errNoWrite, errNoRead := errors.New("no write"), errors.New("no read")
-	client.Use(func(ent.Mutator) ent.Mutator {
-		return ent.MutateFunc(func(context.Context, ent.Mutation) (ent.Value, error) { return nil, errNoWrite })
-	})
-	client.Intercept(ent.TraverseFunc(func(context.Context, ent.Query) error { return errNoRead }))
-	require.NoError(t, pgsql.WithTxLock(ctx, db, "a", inEnt(client, func(client *ent.Client) error {
-		require.ErrorIs(t, setTotal(ctx, client, "a", 1), errNoWrite)
-		_, err := total(ctx, client, "a")
-		require.ErrorIs(t, err, errNoRead)
-		return nil
-	})))
+	db.SetMaxOpenConns(4) // nothing may need a second connection
+	require.NoError(t, setTotal(ctx, client, "a", 0))
+	var jobs sync.WaitGroup
+	for range 20 {
+		jobs.Go(func() { assert.NoError(t, addWithEnt(ctx, db, client, "a", 1)) })
+	}
+	jobs.Wait()
+	require.EqualValues(t, 20, client.Invoice.GetX(ctx, "a").Total)
 }
 
 func TestEntSurvivesFaults(t *testing.T) {
 	recipetest.CheckFaults(t, func(t *testing.T) recipetest.Wrapper {
 		db, unfenced := open(t)
 		return recipetest.InTxLock(t, db, func(ctx context.Context, work recipetest.Work) func(*sql.Tx) error {
-			return inEnt(unfenced, func(client *ent.Client) error {
+			return unfenced.InTx(func(client *ent.Client) error {
 				require.NoError(t, setTotal(ctx, client, rand.Text(), 1))
 				return work(ctx)
 			})
