@@ -260,6 +260,18 @@ func TestNoPublishedPackageImportsTheSupportOfTheTests(t *testing.T) {
 	}
 }
 
+// The user of GORM chooses the driver.
+func TestGormlockLinksNoDriver(t *testing.T) {
+	enterRoot(t)
+	const format = `{{with .Module}}{{.Path}}{{end}}`
+	out, err := exec.Command("go", "-C", "gormlock", "list", "-deps", "-f", format, ".").Output()
+	require.NoError(t, err)
+	modules := strings.Fields(string(out))
+	require.Contains(t, modules, "gorm.io/gorm")
+	require.Empty(t, without(modules, module, module+"/gormlock",
+		"gorm.io/gorm", "github.com/jinzhu/inflection", "github.com/jinzhu/now", "golang.org/x/text"))
+}
+
 // go install …@latest refuses a module whose go.mod has a replace or exclude directive.
 func TestTheCommandCanBeInstalled(t *testing.T) {
 	enterRoot(t)
