@@ -47,6 +47,10 @@ type Backend struct {
 	Migrate func(ctx context.Context) error
 	TxLock  func(ctx context.Context, name string) error
 
+	// WithFence and WithTxLock are the calls of SQL. The function of WithFence returns result.
+	WithFence  func(ctx context.Context, name string, t fencelock.Token, strict bool, result error) error
+	WithTxLock func(ctx context.Context, name string) error
+
 	// Increment reads the key NAME:count through the fence, and writes it in a second call.
 	Increment func(ctx context.Context, name string, t fencelock.Token) error
 
@@ -78,7 +82,15 @@ const (
 	Get        Op = "get"
 	TxLock     Op = "txlock" // in a transaction that ends at once
 	Increment  Op = "increment"
+
+	WithTxLock      Op = "withtxlock"
+	WithFence       Op = "withfence"
+	WithStrictFence Op = "withstrictfence"
+	FindNothing     Op = "findnothing" // WithFence with a function that returns ErrNothing
 )
+
+// ErrNothing stands for an error such as "no rows".
+var ErrNothing = errors.New("found nothing")
 
 // Request is one operation.
 type Request struct {
@@ -207,6 +219,12 @@ func (p *Peer) do(ctx context.Context, r Request) (fencelock.Token, error) {
 		return 0, p.backend.Increment(ctx, r.Name, r.Token)
 	case TxLock:
 		return 0, p.backend.TxLock(ctx, r.Name)
+	case WithTxLock:
+		return 0, p.backend.WithTxLock(ctx, r.Name)
+	case WithFence, WithStrictFence:
+		return 0, p.backend.WithFence(ctx, r.Name, r.Token, r.Op == WithStrictFence, nil)
+	case FindNothing:
+		return 0, p.backend.WithFence(ctx, r.Name, r.Token, false, ErrNothing)
 	case Next:
 		return p.backend.Tokens.Next(ctx, r.Name)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"slices"
 	"time"
 
 	_ "github.com/go-sql-driver/mysql" // the driver for database/sql
@@ -31,6 +32,14 @@ const patience = 20 * time.Second
 type backend struct {
 	*peer.Backend
 	opts []fencelock.Option
+}
+
+// optsIf returns the options of the backend, and more if wanted is true.
+func (b *backend) optsIf(wanted bool, more fencelock.Option) []fencelock.Option {
+	if !wanted {
+		return b.opts
+	}
+	return append(slices.Clip(b.opts), more)
 }
 
 // Open is the peer.Open for all kinds of the root module.
@@ -122,6 +131,12 @@ func (b *backend) openPostgres(url string, newLocker func(*pgxpool.Pool, ...fenc
 			return failed
 		})
 	}
+	b.WithTxLock = func(ctx context.Context, name string) error {
+		return pg.WithTxLock(ctx, pool, name, func(pgx.Tx) error { return nil }, b.opts...)
+	}
+	b.WithFence = func(ctx context.Context, name string, t fencelock.Token, strict bool, result error) error {
+		return pg.WithFence(ctx, pool, name, t, func(pgx.Tx) error { return result }, b.optsIf(strict, pg.Strict())...)
+	}
 	if b.Tokens, err = pg.NewTokens(pool, b.opts...); err != nil {
 		return err
 	}
@@ -160,8 +175,16 @@ func (b *backend) openMySQL(dsn string, newLocker func(*sql.DB, ...fencelock.Opt
 			return failed
 		}
 		defer func() { _ = tx.Rollback() }()
-		_, failed = mysql.TxLock(ctx, tx, name, b.opts...)
-		return failed
+		if _, failed = mysql.TxLock(ctx, tx, name, b.opts...); failed != nil {
+			return failed
+		}
+		return tx.Commit()
+	}
+	b.WithTxLock = func(ctx context.Context, name string) error {
+		return mysql.WithTxLock(ctx, db, name, func(*sql.Tx) error { return nil }, b.opts...)
+	}
+	b.WithFence = func(ctx context.Context, name string, t fencelock.Token, strict bool, result error) error {
+		return mysql.WithFence(ctx, db, name, t, func(*sql.Tx) error { return result }, b.optsIf(strict, mysql.Strict())...)
 	}
 	if b.Tokens, err = mysql.NewTokens(db, b.opts...); err != nil {
 		return err
