@@ -29,27 +29,13 @@ func TestMigrateUpgradesFormat1(t *testing.T) {
 		})
 	}
 	all.Wait()
-	require.Len(t, steps, 2+len(db.Strings("SELECT 1 FROM pg_roles WHERE rolname IN ('anon', 'anonymous', 'authenticated') LIMIT 1")))
+	require.Len(t, steps, 2, "the server has no role of a data API")
 	require.Contains(t, <-steps, "step 2")
 	require.Contains(t, <-steps, "step 3")
 	requireFormat1Kept(t, pool, "fencelock_")
 	for _, style := range sessionStyles {
 		require.Greater(t, cycle(t, locker(t, style, pool), "ahead"), fencelock.Token(4000000000000000))
 	}
-}
-
-func TestMigrateNeedsPLpgSQLOnlyForADataAPI(t *testing.T) {
-	t.Parallel()
-	db := testserver.StartPostgres(t)
-	db.Exec("REVOKE ALL ON LANGUAGE plpgsql FROM PUBLIC; REVOKE ALL ON pg_roles FROM PUBLIC")
-	pool := connect(t, db.URL())
-	require.NoError(t, pg.Migrate(long(t), pool))
-	cycle(t, open(t, pool), "n")
-
-	db.Exec("CREATE ROLE anonymous")
-	require.NoError(t, pg.Migrate(long(t), pool), "the tables are closed")
-	require.ErrorContains(t, pg.Migrate(long(t), pool, pg.TablePrefix("new_")), "step 4")
-	require.Empty(t, db.Strings("SELECT 1 FROM pg_class WHERE relname = 'new_locks'"), "it might be open")
 }
 
 // Whatever the tables came from, they end up as those of schema.sql.

@@ -164,7 +164,7 @@ func TestTxLockThroughPgBouncer(t *testing.T) {
 						if err != nil {
 							return err
 						}
-						return f.Admit(long(t), "n", 1)
+						return f.Admit(long(t), "fenced", 1)
 					})
 					if err != nil {
 						return err

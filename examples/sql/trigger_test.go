@@ -145,6 +145,7 @@ func TestTheTriggerAcceptsOnlyWritesUnderTheirLock(t *testing.T) {
 			locked, fenced := open(a, t)
 			require.NoError(t, locked(firstAccount, "UPDATE accounts SET note = 'x' WHERE id = 1"))
 			checkTrigger(t, a, fenced)
+			require.NoError(t, locked(firstAccount, creditFirst), "during a move to leases")
 		})
 	}
 }

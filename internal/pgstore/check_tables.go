@@ -100,17 +100,19 @@ func (c *checker) schemaRights(ctx context.Context) (checkup.Answer, error) {
 		"as its owner, run GRANT USAGE ON SCHEMA "+quoteIdentifier(c.db.tables.schema)+" TO "+role+";").SkipTrial().EndSurvey(), nil
 }
 
-// deniedTable returns the role, and the full name of the table $1 if the role may not read and write it.
+// deniedTable returns the role, and the full name of the table $1 if the role lacks one of the
+// privileges $2, which are listed as in GRANT.
 const deniedTable = `
 SELECT quote_ident(current_user), coalesce(min(relnamespace::regnamespace::text || '.' || quote_ident(relname)), '')
-FROM pg_class, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) AS privilege
+FROM pg_class, unnest(string_to_array($2::text, ', ')) AS privilege
 WHERE oid = to_regclass($1::text) AND NOT has_table_privilege(to_regclass($1::text), privilege)`
 
 func (c *checker) tableRights(ctx context.Context) (checkup.Answer, error) {
+	const privileges = "SELECT, INSERT, UPDATE"
 	var role, last string
 	var denied []string
 	for _, name := range append(c.Kind.tables(), fencesTable) {
-		if err := c.row(ctx, deniedTable, []any{c.db.tables.quote(name)}, &role, &last); err != nil {
+		if err := c.row(ctx, deniedTable, []any{c.db.tables.quote(name), privileges}, &role, &last); err != nil {
 			return checkup.Answer{}, err
 		}
 		if last != "" {
@@ -118,14 +120,14 @@ func (c *checker) tableRights(ctx context.Context) (checkup.Answer, error) {
 		}
 	}
 	list, mayFence := strings.Join(denied, ", "), last == ""
-	grant := "as the owner of the tables, run GRANT SELECT, INSERT, UPDATE ON " + list + " TO " + role + ";"
+	grant := adviseGrant(privileges, denied, role)
 	switch {
 	case len(denied) == 0:
 		return checkup.OK(role + " lacks no privilege that these locks and a fence need on the tables that exist"), nil
 	case mayFence:
 		role += " may fence, but"
 	case len(denied) == 1:
-		return checkup.Warning(role+" lacks privileges that a fence in this database needs", grant), nil
+		return checkup.Warning(role+" lacks privileges that WithTxLock, TxLock and a fence in this database need", grant), nil
 	}
 	return checkup.Failure(role+" lacks privileges on "+list+", which locks in this database and the trial of this check need", grant).SkipTrial().EndSurvey(), nil
 }

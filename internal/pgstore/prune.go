@@ -2,6 +2,7 @@ package pgstore
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
@@ -26,7 +27,7 @@ WITH page (last) AS MATERIALIZED (
 			SELECT key FROM fencelock_rows r JOIN pg_locks a ON a.transactionid = r.xmax WHERE ` + onPage + `))
 	FOR UPDATE SKIP LOCKED
 ), fences AS (
-	DELETE FROM fencelock_fences WHERE key = ANY (ARRAY( -- only those that WithTxLock has created
+	DELETE FROM fencelock_fences WHERE key = ANY (ARRAY( -- only those that have admitted no token
 		SELECT key FROM fencelock_fences WHERE key = ANY (ARRAY(TABLE old)) AND claimed = 0
 		FOR UPDATE SKIP LOCKED))
 ), counters AS (
@@ -76,7 +77,35 @@ func (d *DB) Prune(ctx context.Context) (total int64, err error) {
 		}
 		return sqlkit.Retry(ctx, IsConflict, func() error { return c.Exec(ctx, d.tables.SQL(pruneQueues)) })
 	})
+	if Code(err) == Denied {
+		return total, d.explainDeniedPrune(ctx, err)
+	}
 	return total, Explain(err)
+}
+
+// explainDeniedPrune adds the GRANT that the role lacks to denial. It adds nothing if the tables
+// are not the cause, or if it cannot find out.
+func (d *DB) explainDeniedPrune(ctx context.Context, denial error) error {
+	const privileges = "SELECT, UPDATE, DELETE" // FOR UPDATE needs the second
+	var role string
+	var denied []string
+	err := d.once(ctx, func(c Conn) error {
+		for _, name := range []table{locksTable, fencesTable, rowsTable, queuesTable} {
+			var found string
+			args := []any{d.tables.quote(name), privileges}
+			if failure := QueryRow(ctx, c.Unprepared(), deniedTable, args, &role, &found); failure != nil {
+				return failure
+			}
+			if found != "" {
+				denied = append(denied, found)
+			}
+		}
+		return nil
+	})
+	if err != nil || len(denied) == 0 {
+		return denial
+	}
+	return fmt.Errorf("%w; %s", denial, adviseGrant(privileges, denied, role))
 }
 
 // once runs f on a connection of the pool. After an error the connection is not used again: it may

@@ -21,7 +21,8 @@ const (
 
 // raiseCounterInTx leaves the caller's synchronous_commit alone. It returns the token, whether the
 // transaction is without a savepoint, whether it may miss what an earlier holder has written,
-// whether the name has a lease, and whether a Locker has ever had it.
+// whether the name has a lease, whether a Locker has ever had it, and whether [outdateTokens] has
+// written its row.
 //
 // Under REPEATABLE READ and SERIALIZABLE, the snapshot is older than the lock. A TxLock that has
 // committed since then has changed this row in the same commit as its data, so the statement fails
@@ -30,11 +31,15 @@ const (
 //
 // $1 key, $2 label
 const raiseCounterInTx Statement = `
-INSERT INTO fencelock_locks AS l (key, name, token)
+WITH counter AS (INSERT INTO fencelock_locks AS l (key, name, token)
 VALUES ($1::bytea, $2::text, greatest(` + Clock + `, ` + EpochStart + `))
 ON CONFLICT (key) DO UPDATE SET token = greatest(l.token + 1, EXCLUDED.token)
 RETURNING token, xmin = pg_current_xact_id()::xid,
-	` + mayMissWrites + `, ` + hasLease + `, ` + hadLocker
+	` + mayMissWrites + `, ` + hasLease + `, ` + hadLocker + ` AS had_locker
+), fence AS (` + outdateTokens + `
+RETURNING true
+)
+SELECT *, (TABLE fence) IS NOT NULL FROM counter`
 
 const hasLease Statement = `owner IS NOT NULL AND expires_at > clock_timestamp()`
 
@@ -77,7 +82,7 @@ func txLock(ctx context.Context, fence Fence, name string, wait bool) (token int
 	if wait {
 		lock = waitForTxLock
 	}
-	var locked, cockroach, top, oldData, leased, formerLocker bool
+	var locked, cockroach, top, oldData, leased, formerLocker, outdated bool
 	switch err = QueryRow(ctx, tx, lock, []any{sqlkit.KeyOf(key).Int64()}, &locked, &cockroach); {
 	case err != nil:
 		return 0, err
@@ -87,7 +92,7 @@ func txLock(ctx context.Context, fence Fence, name string, wait bool) (token int
 		return 0, fencelock.ErrHeld
 	}
 	err = QueryRow(ctx, tx, fence.Tables.SQL(raiseCounterInTx), []any{Key(key), sqlkit.Label(key)},
-		&token, &top, &oldData, &leased, &formerLocker)
+		&token, &top, &oldData, &leased, &formerLocker, &outdated)
 	switch {
 	case err != nil:
 		return 0, err
@@ -101,6 +106,8 @@ func txLock(ctx context.Context, fence Fence, name string, wait bool) (token int
 		if _, err = fence.admit(ctx, name, fencelock.Token(token)); err != nil {
 			return 0, err
 		}
+	case !outdated:
+		return 0, errNotOutdated
 	}
 	return token, nil
 }

@@ -59,7 +59,7 @@ func Migrate(ctx context.Context, db *sql.DB, opts ...fencelock.Option) error {
 // are [Schema] and [TablePrefix].
 //
 // Beyond the privileges of a Locker, it needs DELETE on fencelock_locks, fencelock_fences,
-// fencelock_queues and fencelock_rows.
+// fencelock_queues and fencelock_rows. Without that, its first call fails with the GRANT to run.
 func Prune(ctx context.Context, db *sql.DB, opts ...fencelock.Option) (int64, error) {
 	store, _, err := open("pgsql.Prune", db, option.ForTables, opts)
 	if err != nil {

@@ -23,8 +23,9 @@ type TxToken int64
 // slices.Sort, as WithTxLocks does, or two transactions can deadlock.
 //
 // It fails inside fencelock.WithLock for the same name, and while the name has a lease. Neither
-// error matches ErrHeld. If a Locker of this database has ever had the name, TxLock also admits its
-// number to the fence, so that [WithFence] refuses the former holders once tx has committed.
+// error matches ErrHeld. It also writes the name's fence record, so even with Wait(0) it waits for
+// a running [WithFence]. Once tx has committed, the fence refuses every token that it has admitted
+// before, and all former holders of a Locker of this database.
 //
 // Each name takes an entry in the lock table that all sessions of the server share. With the
 // default settings, it is full at about 12,000 names, and then other programs fail, too. So split

@@ -12,7 +12,6 @@ import (
 
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
-	"github.com/fencelock/fencelock/pg"
 )
 
 // stopAutovacuum is for tests that change a table's grants and then alter it, in one transaction.
@@ -104,7 +103,7 @@ func (open Open) printsAPolicyThatStopsNoService(t *testing.T) {
 	require.NoError(t, err)
 	defer owner.Close()
 	require.NoError(t, pgx.BeginFunc(ctx, owner, func(tx pgx.Tx) error {
-		_, failure := pg.TxLock(ctx, tx, "long job") // it does not use the table of the fences
+		_, failure := tx.Exec(ctx, "LOCK TABLE fencelock_locks IN ROW EXCLUSIVE MODE") // as a long job does
 		require.NoError(t, failure)
 		_, failure = owner.Exec(ctx, statementInFix.FindString(fix))
 		require.ErrorContains(t, failure, "lock timeout")

@@ -63,6 +63,23 @@ func (c Client) newTablesAreClosedToADataAPI(t *testing.T, _ *testserver.Postgre
 	}
 }
 
+func (c Client) migrateNeedsPLpgSQLOnlyForADataAPI(t *testing.T, _ *testserver.Postgres) {
+	ctx, db := testlock.Long(t), testserver.StartPostgres(t)
+	db.Exec("REVOKE ALL ON LANGUAGE plpgsql FROM PUBLIC; REVOKE ALL ON pg_roles FROM PUBLIC")
+	require.NoError(t, c.Migrate(ctx, db.URL()))
+	testlock.Cycle(t, c.Lease(t, db.URL()), "n")
+
+	for _, role := range []string{"anon", "anonymous", "authenticated"} {
+		db.Exec("CREATE ROLE " + role)
+		require.NoError(t, c.Migrate(ctx, db.URL()), "the tables are closed")
+		db.Exec("DROP TABLE fencelock_queues")
+		require.ErrorContains(t, c.Migrate(ctx, db.URL()), "plpgsql")
+		require.Empty(t, db.Strings("SELECT 1 FROM pg_class WHERE relname = 'fencelock_queues'"), "it might be open")
+		db.Exec("DROP ROLE " + role)
+		require.NoError(t, c.Migrate(ctx, db.URL()))
+	}
+}
+
 // The service runs as authenticated, and keeps working through the upgrade step and Migrate.
 func (c Client) oldTablesAreClosedToADataAPI(t *testing.T, _ *testserver.Postgres) {
 	db := startDataAPI(t)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -12,6 +13,7 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
+	"github.com/fencelock/fencelock/internal/test/testsql"
 	"github.com/fencelock/fencelock/mem"
 	"github.com/fencelock/fencelock/pg"
 )
@@ -59,6 +61,59 @@ func (c Client) readersKeepTheirError(t *testing.T, db *testserver.Postgres) {
 		require.Len(t, entries(db), 4)
 		db.Exec("TRUNCATE log")
 	})
+}
+
+// These readers do not commit the token first, so they cannot tell whether a former holder has
+// committed before the other reader. Calling again helps.
+func (c Client) otherReadersGetALoudError(t *testing.T, db *testserver.Postgres) {
+	r := newRelay(t, db.Addr())
+	with, other := c.open(t, db.Via(r.addr())+c.Direct), c.open(t, db.URL())
+	for name, read := range map[string]func(name string) error{
+		"Acquire": func(name string) error { return with(t.Context(), name, 6, absent) },
+		"Strict": func(name string) error {
+			return asReader(t, name, func(ctx context.Context) error { return with(ctx, name, 6, absent, pg.Strict()) })
+		},
+	} {
+		r.reset(afterRollback(func() { assert.NoError(t, other(t.Context(), name, 6, statements())) }))
+		err := read(name)
+		r.reset(nil)
+		requireOutdated(t, err, name)
+		require.ErrorContains(t, err, "call again", name)
+		require.Same(t, errAbsent, read(name), name)
+	}
+}
+
+// In each round, the readers of three processes share new tokens, and look for a missing row.
+func (x txLocks) readersOnThreePools(t *testing.T) {
+	t.Parallel()
+	ctx, url := testlock.Long(t), newDatabase(t).URL()
+	locker := x.NewSessions(t, url)
+	pools := []testsql.TxPool{x.Open(t, url, 2), x.Open(t, url, 2), x.Open(t, url, 2)}
+	find := func(testsql.ClientTx) error { return errAbsent }
+	for round := range 30 {
+		var all, locked sync.WaitGroup
+		locked.Add(len(pools))
+		meet := func() { locked.Done(); locked.Wait() }
+		for i, pool := range pools {
+			one := func(ctx context.Context, token fencelock.Token) error {
+				meet()
+				return pool.WithFence(ctx, "a", token, find)
+			}
+			names := []string{fmt.Sprint("own", i), "a"}
+			several := func(ctx context.Context, tokens []fencelock.Token) error {
+				meet()
+				return pool.WithFences(ctx, names, tokens, find)
+			}
+			all.Go(func() {
+				if round%2 == 0 {
+					assert.ErrorIs(t, fencelock.WithLock(ctx, locker, "a", one, fencelock.Shared()), errAbsent, "WithLock")
+				} else {
+					assert.ErrorIs(t, fencelock.WithLocks(ctx, locker, names, several, fencelock.Shared()), errAbsent, "WithLocks")
+				}
+			})
+		}
+		all.Wait()
+	}
 }
 
 // Whichever request fails, the call does not mislead the reader.

@@ -39,6 +39,11 @@ func RunWithTxLock(t *testing.T, hooks testsql.TxLocks, pooler string) {
 	t.Run("KeepsTheDefaultLevelOfTheDatabase", x.keepsDefaultLevel)
 	t.Run("SeveralNamesShareTheWaitInTheServer", x.namesShareTheWait)
 	t.Run("KeepsTheUsersLockTimeoutAfterAHeldName", x.heldNameKeepsLockTimeout)
+	t.Run("RefusesASuppressedRowOfTheFence", x.refusesASuppressedRow)
+	t.Run("NeedsTheGrantOnTheFences", x.needsTheGrantOnTheFences)
+	t.Run("PruneNamesTheGrantThatItLacks", x.pruneNamesItsGrant)
+	t.Run("PruneKeepsARecordThatIsBeingAdmitted", x.pruneSkipsAnAdmission)
+	t.Run("ReadersOnThreePoolsKeepTheirError", x.readersOnThreePools)
 	t.Run("WorksBehindPgBouncer", x.behindPgBouncer)
 	if !testing.Short() {
 		t.Run("WorksBehindPgpool", x.behindPgpool)
@@ -136,6 +141,7 @@ func (x txLocks) excludes(t *testing.T, url, direct string) {
 		return onPrimary(tx)
 	}))
 	require.ErrorIs(t, other.WithFence(ctx, "x", kept, onPrimary), fencelock.ErrStale)
+	outdates(t, pool, other)
 }
 
 func (x txLocks) behindPgBouncer(t *testing.T) {
@@ -184,6 +190,7 @@ func (d Driver) txPackage() testsql.SQLPackage[*pgsql.Locker, pgsql.TxToken] {
 	return testsql.SQLPackage[*pgsql.Locker, pgsql.TxToken]{
 		Driver: d.Name, WithTxLock: pgsql.WithTxLock, WithTxLocks: pgsql.WithTxLocks,
 		WithFence: pgsql.WithFence, WithFences: pgsql.WithFences, TxLock: pgsql.TxLock, NewLease: pgsql.NewLease,
+		Prune: pgsql.Prune,
 	}
 }
 

@@ -31,6 +31,7 @@ type TxPool struct {
 	// Transact runs a transaction of the client's own, with the defaults of the server.
 	Transact func(ctx context.Context, fn func(ClientTx) error) error
 
+	Prune    func(ctx context.Context) (int64, error)
 	NewLease func() fencelock.Breaker
 	InUse    func() int // connections
 }
@@ -61,7 +62,7 @@ var (
 		Admitters: "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'",
 		LockTable: "LOCK TABLE %s",
 		Unlock:    "SELECT 1",
-		Tables:    []string{"fencelock_locks"},
+		Tables:    []string{"fencelock_locks", "fencelock_fences"},
 		Sleep:     "SELECT pg_sleep(%d)",
 		Postpone:  "UPDATE fencelock_locks SET expires_at = expires_at + interval '1 hour'",
 	}
@@ -87,6 +88,7 @@ type SQLPackage[L interface {
 	WithFence   func(context.Context, *sql.DB, string, fencelock.Token, func(*sql.Tx) error, ...fencelock.Option) error
 	WithFences  func(context.Context, *sql.DB, []string, []fencelock.Token, func(*sql.Tx) error, ...fencelock.Option) error
 	TxLock      func(context.Context, *sql.Tx, string, ...fencelock.Option) (TxToken, error)
+	Prune       func(context.Context, *sql.DB, ...fencelock.Option) (int64, error)
 	NewLease    func(*sql.DB, ...fencelock.Option) (L, error)
 
 	// Level is that of the transactions that the tests begin, and Declared tells TxLock so.
@@ -124,6 +126,10 @@ func (p SQLPackage[L, _]) Open(t *testing.T, url string, size int) TxPool {
 				return failure
 			}
 			return tx.Commit()
+		},
+		Prune: func(ctx context.Context) (int64, error) {
+			require.NotNil(t, p.Prune, "the SQLPackage lacks Prune")
+			return p.Prune(ctx, db)
 		},
 		NewLease: func() fencelock.Breaker {
 			l, failure := p.NewLease(db)

@@ -30,7 +30,7 @@ func (t txTest) txLockShutsOutFormerHolder() {
 	for i, locker := range t.lockers() {
 		name := fmt.Sprint(t.name, i)
 		require.NoError(t, t.pool.Transact(t.ctx(), afterTxLock(name, nothing)))
-		require.Len(t, t.db.Strings("SELECT name FROM fencelock_fences"), i, "only a Locker's name gets a record")
+		require.Len(t, t.db.Strings(admittedNames), i, "only a Locker's name gets a token")
 		t.db.Exec("UPDATE fencelock_locks SET token = token + 3600000000") // ahead of the clock
 
 		paused := testlock.Acquire(t, locker, name).Token()
@@ -60,16 +60,21 @@ func (t txTest) txLockBesideLeases() {
 		locker := pool.NewLease()
 		return func() error {
 			return fencelock.WithLock(t.ctx(), locker, t.name, func(ctx context.Context, token fencelock.Token) error {
-				var n int
-				read := func(tx ClientTx) (err error) { n, err = tx.Int(readCounter); return err }
-				if err := pool.WithFence(ctx, t.name, token, read); err != nil {
-					return err
-				}
-				return pool.WithFence(ctx, t.name, token, func(tx ClientTx) error {
-					return tx.Exec(fmt.Sprint("UPDATE counter SET n = ", n+1))
-				})
+				return readThenWrite(ctx, pool, t.name, token)
 			})
 		}
 	})
 	t.requireCount(runs - int(refused.Load()))
+}
+
+// readThenWrite is [increment] in two fenced transactions.
+func readThenWrite(ctx context.Context, pool TxPool, name string, token fencelock.Token) error {
+	var n int
+	read := func(tx ClientTx) (err error) { n, err = tx.Int(readCounter); return err }
+	if err := pool.WithFence(ctx, name, token, read); err != nil {
+		return err
+	}
+	return pool.WithFence(ctx, name, token, func(tx ClientTx) error {
+		return tx.Exec(fmt.Sprint("UPDATE counter SET n = ", n+1))
+	})
 }

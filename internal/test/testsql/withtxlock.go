@@ -62,6 +62,12 @@ func RunWithTxLock(t *testing.T, hooks TxLocks) {
 		"LosesNoUpdateBesideLeases":              txTest.besideLeases,
 		"OutdatesATokenOfAnotherBackend":         txTest.outdatesForeignToken,
 		"ExcludesTheFirstFenceOfAName":           txTest.excludesFirstFence,
+		"LosesNoUpdateBesideAnotherBackend":      txTest.besideAnotherBackend,
+		"SeesTheCommitOfAnotherBackendsHolder":   txTest.seesCommitOfForeignHolder,
+		"ObeysAFenceAtTheGreatestToken":          txTest.obeysFullFence,
+		"PruneDeletesOnlyUnusedFenceRecords":     txTest.prunesUnusedFences,
+		"TxLockOutdatesATokenOfAnotherBackend":   txTest.txLockOutdatesForeignToken,
+		"TxLockExcludesTheFirstFenceOfAName":     txTest.txLockExcludesFirstFence,
 		"LosesNoUpdateBesideTxLock":              txTest.besideTxLock,
 		"LosesNoUpdateUnderASecondName":          txTest.secondName,
 		"ShutsOutAFormerHolder":                  txTest.shutsOutFormerHolder,
@@ -207,7 +213,7 @@ func (t txTest) commitsOnlyAfterSuccess() {
 	}), context.Canceled)
 	require.NoError(t, t.call(increment))
 	t.requireCount(1)
-	require.Empty(t, t.db.Strings("SELECT name FROM fencelock_fences WHERE claimed > 0"), "Prune could not delete such a row")
+	require.Empty(t, t.db.Strings(admittedNames), "Prune could not delete such a row")
 }
 
 func (t txTest) neverCallsTwice() {
