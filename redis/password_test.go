@@ -1,12 +1,17 @@
 package redis_test
 
 import (
+	"context"
+	"fmt"
 	"testing"
+	"time"
 
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
+	"github.com/fencelock/fencelock/redis"
 )
 
 // The server answers a long command of a client without a password with a protocol error.
@@ -28,4 +33,62 @@ func TestAMissingPasswordIsNamed(t *testing.T) {
 		require.ErrorContains(t, err, "NOAUTH")
 	}
 	require.ErrorContains(t, newFence(t, dial(t, s.Addr())).Set(long(t), "n", 1, "data", "x"), "NOAUTH")
+}
+
+// Open connections stay logged in. The test takes 10 s, because it needs the real idle limit.
+func TestAQuietLockOutlivesAChangedPassword(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make test-long runs it")
+	}
+	t.Parallel()
+	single := func(t *testing.T) ([]*testserver.Redis, goredis.UniversalOptions) {
+		s := testserver.StartRedis(t)
+		return []*testserver.Redis{s}, goredis.UniversalOptions{Addrs: []string{s.Addr()}}
+	}
+	cluster := func(t *testing.T) ([]*testserver.Redis, goredis.UniversalOptions) {
+		c := testserver.RedisCluster(t)
+		return c.Nodes, goredis.UniversalOptions{Addrs: c.Addrs()}
+	}
+	sentinel := func(t *testing.T) ([]*testserver.Redis, goredis.UniversalOptions) {
+		s := testserver.StartRedis(t)
+		sentinels := []string{testserver.RedisSentinel(t, s)}
+		return []*testserver.Redis{s}, goredis.UniversalOptions{Addrs: sentinels, MasterName: "main"}
+	}
+	for name, c := range map[string]struct {
+		start     func(*testing.T) ([]*testserver.Redis, goredis.UniversalOptions)
+		asCluster bool
+		locks     int
+	}{
+		"one server":            {single, false, 1},
+		"a batch of renewals":   {single, false, 3},
+		"Cluster":               {cluster, true, 1},
+		"Sentinel":              {sentinel, false, 1},
+		"Sentinel as a cluster": {sentinel, true, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			servers, o := c.start(t)
+			for _, s := range servers {
+				s.Do("ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all")
+			}
+			o.Username, o.Password, o.IsClusterMode, o.ReadTimeout = "app", "old", c.asCluster, patience
+			renewals := make(chan error, 100)
+			l := open(t, closing(t, redis.NewClient(&o)), fencelock.TTL(45*time.Second),
+				fencelock.Holder(""), fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+					if e.Kind == fencelock.EventRenew {
+						renewals <- e.Err
+					}
+				}))
+			for i := range c.locks {
+				acquire(t, l, fmt.Sprint(i))
+			}
+			for _, s := range servers {
+				s.Do("ACL", "SETUSER", "app", "<old", ">new")
+				defer s.Do("ACL", "SETUSER", "app", ">old") // for Close
+			}
+			for range c.locks {
+				require.NoError(t, <-renewals)
+			}
+		})
+	}
 }

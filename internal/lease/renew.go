@@ -44,13 +44,14 @@ func (r *renewals) Pop() any {
 }
 
 // renewAfter returns when a lease is renewed: a third of the TTL after the last confirmed request,
-// or sooner if the client would have closed its connection by then. A renewal must not depend on a
-// login. An idle limit alone never makes it more frequent than under the default TTL.
+// or sooner if the client would have closed its idle connection by then. Otherwise each renewal in
+// a quiet process would need a login, which fails after a change of the password.
 func (l *Locker) renewAfter(ttl time.Duration) time.Duration {
 	if l.IdleLimit <= 0 {
 		return ttl / 3
 	}
-	return min(ttl/3, max(l.IdleLimit/6*5, defaultTTL/3))
+	const shortest = defaultTTL / 3 // so that a tiny idle limit cannot flood the server
+	return min(ttl/3, max(l.IdleLimit/6*5, shortest))
 }
 
 // firstRenewalAfter returns when a new lease is renewed for the first time. That is sooner if the renewal has to tell the
