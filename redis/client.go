@@ -2,6 +2,7 @@ package redis
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -32,8 +33,9 @@ const (
 //     silently. That assumes a TTL of 30 s or more. For a shorter one, set two fifths of the TTL.
 //     With a longer one, a Locker renews every 10 s, so that it needs no new connection.
 //   - ClusterStateReloadInterval is 5 s.
-//   - For one server, the EndpointType of MaintNotificationsConfig is "none", because go-redis
-//     would wait for DNS to choose one. After a notice of maintenance, it dials Addr again.
+//   - For one server with a host name, the EndpointType of MaintNotificationsConfig is "none",
+//     because go-redis would wait for DNS to choose one. After a notice of maintenance, the client
+//     dials that name again.
 //
 // Behind Sentinel, each dial may take four fifths of DialTimeout, so that the rest is left for
 // turning to another sentinel. That includes your own Dialer, which must heed its ctx. As always in
@@ -69,13 +71,20 @@ func newUniversalClient(o *goredis.UniversalOptions) goredis.UniversalClient {
 func newSingleClient(o *goredis.Options) goredis.UniversalClient {
 	o.DialerRetries = cmp.Or(o.DialerRetries, dialAttempts)
 	o.ConnMaxIdleTime = cmp.Or(o.ConnMaxIdleTime, maxIdleTime)
-	var notices maintnotifications.Config
-	if o.MaintNotificationsConfig != nil {
-		notices = *o.MaintNotificationsConfig
+	if _, err := netip.ParseAddrPort(o.Addr); err != nil { // an IP address cannot follow its server
+		o.MaintNotificationsConfig = withoutLookup(o.MaintNotificationsConfig)
 	}
-	notices.EndpointType = cmp.Or(notices.EndpointType, maintnotifications.EndpointTypeNone)
-	o.MaintNotificationsConfig = &notices
 	return goredis.NewClient(o)
+}
+
+// withoutLookup returns a copy of config with which go-redis's constructor resolves no host name.
+func withoutLookup(config *maintnotifications.Config) *maintnotifications.Config {
+	var c maintnotifications.Config
+	if config != nil {
+		c = *config
+	}
+	c.EndpointType = cmp.Or(c.EndpointType, maintnotifications.EndpointTypeNone)
+	return &c
 }
 
 func newClusterClient(o *goredis.ClusterOptions) goredis.UniversalClient {

@@ -56,8 +56,39 @@ func TestNewClientFillsInOnlyWhatIsZero(t *testing.T) {
 	})))
 }
 
-// go-redis looks the host up unless it is given the type of endpoint.
-func TestNewClientLeavesGoRedisNoEndpointToDetect(t *testing.T) {
+// The test is not parallel, because it replaces the resolver of the process.
+func TestNewClientAsksNoResolver(t *testing.T) {
+	var queries atomic.Int32
+	defer func(before *net.Resolver) { net.DefaultResolver = before }(net.DefaultResolver)
+	net.DefaultResolver = &net.Resolver{
+		PreferGo: true,
+		Dial: func(context.Context, string, string) (net.Conn, error) {
+			queries.Add(1)
+			return nil, syscall.ECONNREFUSED
+		},
+	}
+	addrs := []string{"redis.invalid:6379"}
+	for _, o := range []goredis.UniversalOptions{
+		{Addrs: addrs},
+		{Addrs: addrs, TLSConfig: &tls.Config{}},
+		{Addrs: addrs, IsClusterMode: true},
+		{Addrs: addrs, MasterName: "main"},
+		{Addrs: addrs, MasterName: "main", IsClusterMode: true},
+	} {
+		require.NoError(t, redis.NewClient(&o).Close())
+		require.Zero(t, queries.Load(), "%+v", o)
+	}
+}
+
+func TestNewClientLetsAnIPAddressFollowANoticeOfMaintenance(t *testing.T) {
+	t.Parallel()
+	for _, addr := range []string{"127.0.0.1:1", "[::1]:1"} { // the client dials nothing
+		o := closing(t, redis.NewClient(&goredis.Options{Addr: addr})).(*goredis.Client).Options()
+		require.Equal(t, maintnotifications.EndpointTypeInternalIP, o.MaintNotificationsConfig.EndpointType)
+	}
+}
+
+func TestNewClientKeepsTheSettingsForMaintenance(t *testing.T) {
 	t.Parallel()
 	of := func(given *maintnotifications.Config) *maintnotifications.Config {
 		o := goredis.UniversalOptions{Addrs: []string{"localhost:1"}, MaintNotificationsConfig: given}
