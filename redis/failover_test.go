@@ -3,7 +3,7 @@ package redis_test
 import (
 	"context"
 	"net"
-	"sync"
+	"strconv"
 	"testing"
 	"time"
 
@@ -79,23 +79,61 @@ func TestIdleConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
 	})
 }
 
+// go-redis has a second pool for pipelines.
 func TestIdlePipelineConnectionsToAFormerPrimaryFailNoCall(t *testing.T) {
 	t.Parallel()
-	pair := testserver.RedisPair(t)
-	address := testserver.NewProxy(t, pair.Primary.Addr())
-	client := dial(t, address.Addr(), func(o *goredis.Options) { o.PipelinePoolSize = 20 })
-	var pipelines sync.WaitGroup
-	for range 20 {
-		pipelines.Go(func() {
-			pipe := client.Pipeline()
-			pipe.BLPop(long(t), time.Second, "nothing")
-			_, _ = pipe.Exec(long(t))
-		})
+	start := func(t *testing.T) (client *goredis.Client, failOver func()) {
+		t.Parallel()
+		pair := testserver.RedisPair(t)
+		address := testserver.NewProxy(t, pair.Primary.Addr())
+		client = dial(t, address.Addr())
+		return client, func() {
+			fillPipelinePool(t, client, pair.Primary)
+			pair.Primary.FailOver(pair.Replica)
+			address.RetargetNew(pair.Replica.Addr())
+		}
 	}
-	pipelines.Wait()
-	pair.Primary.FailOver(pair.Replica)
-	address.RetargetNew(pair.Replica.Addr())
-	cycle(t, open(t, client, redis.MinReplicas(1, time.Second)), "n")
+	t.Run("MinReplicas", func(t *testing.T) {
+		client, failOver := start(t)
+		failOver()
+		cycle(t, open(t, client, redis.MinReplicas(1, 10*time.Second)), "n")
+	})
+	t.Run("a batch of renewals", func(t *testing.T) {
+		client, failOver := start(t)
+		renewals := make(chan error, 100)
+		l := open(t, client, fencelock.TTL(time.Hour), fencelock.Holder(""),
+			fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+				if e.Kind == fencelock.EventRenew {
+					renewals <- e.Err
+				}
+			}))
+		locks := []fencelock.Lock{acquire(t, l, "a"), acquire(t, l, "b")}
+		failOver()
+		lease.RenewNow(locks...)
+		for range locks {
+			require.NoError(t, <-renewals)
+		}
+	})
+}
+
+// fillPipelinePool leaves all connections of the client's pool for pipelines idle.
+func fillPipelinePool(t *testing.T, client *goredis.Client, s *testserver.Redis) {
+	t.Helper()
+	const size = goredis.DefaultPipelinePoolSize
+	ctx := long(t)
+	wait := burst(size, func(int) error {
+		pipe := client.Pipeline()
+		pipe.BLPop(ctx, patience, "go")
+		_, err := pipe.Exec(ctx)
+		return err
+	})
+	eventually(t, func() bool { return s.Info("clients")["blocked_clients"] == strconv.Itoa(size) },
+		"each pipeline has a connection")
+	for range size {
+		s.Do("RPUSH", "go", "on")
+	}
+	require.NoError(t, wait())
+	require.EqualValues(t, size, client.PoolStats().PipelineStats.IdleConns)
 }
 
 func TestAnAddressOfAReplicaFailsAfterOnePassThroughThePool(t *testing.T) {
