@@ -120,7 +120,7 @@ func sluggish(ctx context.Context, _ []goredis.Cmder, next func(context.Context)
 	return next(ctx)
 }
 
-// patience is the timeout of our clients. With the 3 s of go-redis, a stall would make them send a
+// patience is the timeout of our clients. With the 5 s of go-redis, a stall would make them send a
 // request again, which changes what the tests count.
 const patience = 30 * time.Second
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -74,9 +73,6 @@ func appearance(cmd goredis.Cmder) string {
 	text := fmt.Sprintf("%T %q with", cmd, cmd)
 	for _, arg := range cmd.Args() {
 		text += fmt.Sprintf(" %T", arg)
-	}
-	if cmd.Name() == "wait" { // its timeout is an int or an int64, depending on the client's version
-		return strings.TrimSuffix(text, "64")
 	}
 	return text
 }

@@ -57,8 +57,8 @@ func TestConcurrentFencedJobsLoseNoUpdate(t *testing.T) {
 	all.Wait()
 }
 
-// A dialer can fail with redis.Nil. In most versions, that of go-redis does while no sentinel knows
-// the name of the primary.
+// A dialer can fail with redis.Nil. That of go-redis does while no sentinel knows the name of the
+// primary.
 func TestAKeyIsMissingOnlyIfTheServerSaysSo(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartRedis(t)

@@ -70,7 +70,7 @@ func (e ensemble) addrs() (addrs []string) {
 	return addrs
 }
 
-// patience is the ReadTimeout of our clients. With the 3 s of go-redis, a stall would make them
+// patience is the ReadTimeout of our clients. With the 5 s of go-redis, a stall would make them
 // send a request again, which changes what the tests count.
 const patience = 30 * time.Second
 

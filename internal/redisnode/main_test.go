@@ -15,7 +15,7 @@ func TestMain(m *testing.M) {
 	testserver.Main(m)
 }
 
-// clientTimeout outlasts the ctx of long. With the 3 s of go-redis, a stall would make the client
+// clientTimeout outlasts the ctx of long. With the 5 s of go-redis, a stall would make the client
 // send a request again.
 const clientTimeout = time.Minute
 
