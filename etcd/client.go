@@ -41,7 +41,7 @@ func NewClient(config clientv3.Config) (*clientv3.Client, error) {
 	client, err := clientv3.New(config)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, fmt.Errorf("fencelock: etcd.NewClient: no member of %q has answered in time; "+
-			"check the addresses and TLS: %w", config.Endpoints, err)
+			"check the addresses and TLS, or raise DialTimeout: %w", config.Endpoints, err)
 	}
 	return client, err
 }

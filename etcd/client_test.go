@@ -45,20 +45,40 @@ func TestNewClientKeepsTheLoginAndTheDialer(t *testing.T) {
 
 func TestNewClientGivesUpALoginThatNoMemberAnswers(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		refuse := grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
-			return nil, syscall.ECONNREFUSED
+	for given, want := range map[time.Duration]time.Duration{0: 10 * time.Second, time.Minute: time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			refuse := grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+				return nil, syscall.ECONNREFUSED
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // ends a login that hangs
+			defer cancel()
+			start := time.Now()
+			_, err := etcd.NewClient(clientv3.Config{
+				Endpoints: []string{"127.0.0.1:1", "127.0.0.1:2"}, Logger: zap.NewNop(), // refuse dials nothing
+				Username: "app", Password: "secret", DialOptions: []grpc.DialOption{refuse},
+				DialTimeout: given, Context: ctx,
+			})
+			require.Equal(t, want, time.Since(start))
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.ErrorContains(t, err, `no member of ["127.0.0.1:1" "127.0.0.1:2"] has answered in time`)
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // ends a login that hangs
-		defer cancel()
-		_, err := etcd.NewClient(clientv3.Config{
-			Endpoints: []string{"127.0.0.1:1"}, Logger: zap.NewNop(), // refuse dials nothing
-			Username: "app", Password: "secret", DialOptions: []grpc.DialOption{refuse}, Context: ctx,
-		})
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, `no member of ["127.0.0.1:1"] has answered in time`)
-		require.NoError(t, ctx.Err(), "the limit was ours")
+	}
+}
+
+func TestNewClientLogsInBesideAMemberThatIsDownAndOneThatHangs(t *testing.T) {
+	t.Parallel()
+	server, _ := withPassword(t)
+	down, hung := testserver.NewProxy(t, server.Addr()), testserver.NewProxy(t, server.Addr())
+	down.Cut()
+	hung.Freeze(testserver.Both)
+	client, err := etcd.NewClient(clientv3.Config{
+		Endpoints: []string{down.Addr(), hung.Addr(), server.Addr()}, Logger: zap.NewNop(),
+		Username: testserver.EtcdUser, Password: testserver.EtcdPassword,
 	})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	locker, err := etcd.New(client)
+	release(t, acquire(t, testlock.Open(t, locker, err), "n"))
 }
 
 func TestNewClientKeepsDialingThroughALongOutage(t *testing.T) {
