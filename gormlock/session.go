@@ -37,8 +37,8 @@ func withValuesOf(ctx, handle context.Context) context.Context {
 
 // merged is a context that asks fallback for the values that it lacks.
 type merged struct {
-	context.Context
-	fallback context.Context
+	context.Context                 //nolint:containedctx // it is a context
+	fallback        context.Context //nolint:containedctx // only for its values
 }
 
 func (m merged) Value(key any) any {
