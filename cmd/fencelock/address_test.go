@@ -151,6 +151,7 @@ func TestNoMessageContainsAPartOfAPassword(t *testing.T) {
 		for _, form := range []string{
 			"redis://:PW@HOST?max_retries=-1", "redis://u:PW@HOST/nodb", "rediss+cluster://u:PW@HOST?nonsense=1", "redis+redlock://:PW@HOST,HOST",
 			"redis+sentinel://:PW@HOST/m/x", "redis+sentinel://HOST/m/x?sentinel_password=PW", "redis+sentinel://HOST/m?sentinel_password=PW&x=1",
+			"redis+sentinel://:PW@HOST/m?read_timeout=x", "redis+sentinel://HOST/m?sentinel_password=PW&read_timeout=x",
 			"postgres://u:PW@HOST/d", "postgres://u:PW@HOST/d?sslmode=nonsense", "postgres://HOST/d?password=PW&sslmode=nonsense",
 			"mysql://u:PW@HOST/d", "mysql://u:PW@HOST/d?parseTime=maybe", "etcd://u:PW@HOST/path", "zk://u:PW@HOST?x=1",
 			"redis://zqzq/PW@HOST/nodb", "redis+cluster://zqzq/PW@HOST?nonsense=1",
