@@ -39,6 +39,10 @@ func requireHintOnlyForWrappedPasswords(t *testing.T, url string) {
 	}
 	for _, text := range refusals(t, strings.Replace(url, "PASSWORD", "zqzqzq", 1)) {
 		require.NotContains(t, text, wrappedPasswordHint)
+		require.NotContains(t, text, percentHint)
+	}
+	for _, text := range refusals(t, strings.Replace(url, "PASSWORD", "zqzq%41", 1)) {
+		require.Contains(t, text, percentHint)
 	}
 }
 
@@ -119,6 +123,8 @@ func TestASentinelThatNamesNoPrimaryReportsTheCause(t *testing.T) {
 		require.Regexp(t, "NOAUTH|WRONGPASS", stderr)
 		require.Contains(t, stderr, hint)
 	}
+	_, stderr = status(sentinel + "/main?sentinel_password=zqzq%41")
+	require.Contains(t, stderr, percentHint)
 	code, stderr := status(sentinel + "/main?sentinel_password=zqzq")
 	require.Zero(t, code, stderr)
 }

@@ -42,3 +42,10 @@ func TestALearnerAmongTheMembersFailsNoLogin(t *testing.T) {
 	require.Equal(t, exitUnreachable, code)
 	require.Contains(t, stderr, "not supported for learner")
 }
+
+func TestARefusedLoginToEtcdNamesItsLikelyCause(t *testing.T) {
+	t.Parallel()
+	server := testserver.StartEtcd(t, testserver.EtcdCheapPasswords)
+	server.RequirePassword("fencelock/")
+	requireHintOnlyForWrappedPasswords(t, "etcd://"+testserver.EtcdUser+":PASSWORD@"+server.Addr())
+}

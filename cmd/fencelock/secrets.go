@@ -22,9 +22,10 @@ import (
 const secretWords = `(?i:passw|secret|token)`
 
 var (
-	secretKey       = regexp.MustCompile(secretWords)
-	secretParameter = regexp.MustCompile(`[?&]\w*` + secretWords + `\w*=`)
-	passwordSetting = regexp.MustCompile(`(?i)(^|[\s;=])\w*(password|pwd)\s*=`) // as in libpq's "host=… password=…"
+	secretKey        = regexp.MustCompile(secretWords)
+	secretParameter  = regexp.MustCompile(`[?&]\w*` + secretWords + `\w*=`)
+	escapedParameter = regexp.MustCompile(secretParameter.String() + `[^&]*%`)
+	passwordSetting  = regexp.MustCompile(`(?i)(^|[\s;=])\w*(password|pwd)\s*=`) // as in libpq's "host=… password=…"
 )
 
 // isSecret reports whether the value of a parameter may be a password.
