@@ -71,14 +71,16 @@ func runGuard(args []string) int {
 	setProcessName("lock-guard")
 	adoptOrphans()
 	terminal := openTerminal()
-	catch(terminal)                                      // the guard must outlive the program
-	signal.Notify(make(chan os.Signal, 1), unix.SIGTSTP) // and keep the deadline after Ctrl-Z
+	catch(terminal) // the guard must outlive the program
 	p, err := startProgram(args[2:], !terminal.exists())
 	if err != nil {
 		_, _ = socket.WriteString(cannotStart + err.Error() + endOfMessage)
 		f, _ := errors.AsType[failure](err)
 		return f.code
 	}
+	// The guard must also keep its deadline when the terminal stops our group. We say so only now,
+	// because the program has to inherit what the shell has set for these signals.
+	signal.Ignore(unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU)
 	g := &guard{program: p, socket: socket, grace: grace, orders: readOrders(socket), children: reapAll()}
 	for !g.hasEnded && !g.givesUp() {
 		g.handleEvent(nil)
@@ -92,14 +94,15 @@ func runGuard(args []string) int {
 		g.terminateHeir(false)
 	}
 	g.awaitLeftovers()
+	thaw(g.paused) // they are daemons, which we have paused before we knew that
 	return exitCode(g.status)
 }
 
 // awaitLeftovers returns when the rest of the job has ended.
 //
-// After a signal, the leftovers finish their work as they would without us, and --linger does not
-// count. No signal is safe for a pipeline: its reader may commit half of its input, or its writer
-// may lose its state.
+// If a signal has ended the program, the leftovers finish their work as they would without us, and
+// --linger does not count. No signal is safe for a pipeline: its reader may commit half of its
+// input, or its writer may lose its state.
 func (g *guard) awaitLeftovers() {
 	g.nameAt = time.Now().Add(quietWait)
 	endedByItself := !g.interrupted
@@ -164,7 +167,7 @@ func (g *guard) handleEvent(timeout <-chan time.Time) {
 			g.children = nil
 		}
 	case <-g.expiry:
-		if !g.stopped {
+		if !g.lost { // otherwise the job has its time of --grace
 			g.paused = freeze(g.members)
 		}
 	case <-g.kill:
@@ -177,7 +180,7 @@ func (g *guard) handleEvent(timeout <-chan time.Time) {
 // know that the lock is lost: word of a renewal may be late. fencelock decides that.
 func (g *guard) extend(valid time.Duration) {
 	g.expiry = time.After(valid)
-	if valid > 0 || g.stopped {
+	if valid > 0 || g.lost {
 		thaw(g.paused)
 		g.paused = nil
 	}
@@ -186,17 +189,16 @@ func (g *guard) extend(valid time.Duration) {
 func (g *guard) obey(command byte) {
 	switch command {
 	case heartbeat:
-	case stopAll:
+	case stopAll, lockLost:
+		g.lost = g.lost || command == lockLost
 		g.stop()
 		g.beginGrace()
 	case stopLeftovers:
 		// A reader that survives TERM would commit half of its input, so a pipeline only gets KILL.
-		if !slices.ContainsFunc(g.members(), hasOwnInput) {
+		if !slices.ContainsFunc(g.members(), process.mayReadFromJob) {
 			g.stop()
 		}
 		g.beginGrace()
-	case lockLost:
-		g.lost = true
 	default:
 		g.passOn(unix.Signal(command&^toGroup), command&toGroup != 0)
 	}

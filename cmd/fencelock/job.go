@@ -43,8 +43,8 @@ const (
 	// stopLeftovers is stopAll, except that a pipeline gets no TERM.
 	stopLeftovers = 0xfd
 
-	// lockLost tells the guard not to wait for a process that survives KILL, as one of another user
-	// does. There is no lock left to keep for it.
+	// lockLost is stopAll, and tells the guard not to wait for a process that survives KILL, as one
+	// of another user does. There is no lock left to keep for it.
 	lockLost = 0xfe
 
 	// stopAll sends TERM to the whole job, and KILL after the time of --grace.
@@ -104,6 +104,8 @@ func startJob(lock fencelock.Lock, terminal terminal, grace time.Duration, argv,
 	}
 	defer syscall.Close(sockets[0])
 	syscall.CloseOnExec(sockets[1]) // if the guard had it too, the connection would never be closed
+	j.socket = os.NewFile(uintptr(sockets[1]), guardName)
+	j.send(heartbeat) // first, so that the guard has a deadline even if we are stopped at once
 	args := append([]string{guardName, strconv.Itoa(sockets[0]), grace.String()}, argv...)
 	pid, err := syscall.ForkExec(self, args, &syscall.ProcAttr{
 		Env: env, Files: []uintptr{0, 1, 2},
@@ -111,11 +113,10 @@ func startJob(lock fencelock.Lock, terminal terminal, grace time.Duration, argv,
 		Sys: &syscall.SysProcAttr{Setpgid: !terminal.exists()},
 	})
 	if err != nil {
-		_ = syscall.Close(sockets[1])
+		_ = j.socket.Close()
 		return nil, fmt.Errorf("cannot start %s: %w", self, err)
 	}
-	j.socket, j.ended = os.NewFile(uintptr(sockets[1]), guardName), reap(pid)
-	j.send(heartbeat)
+	j.ended = reap(pid)
 	go j.listen() // ends with the guard
 	return j, nil
 }

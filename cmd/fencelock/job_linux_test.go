@@ -204,13 +204,17 @@ func TestProcess1(t *testing.T) {
 			code, _, _ = start(`kill -INT $$`).wait()
 			require.Equal(t, 128+2, code)
 
-			// When process 1 exits, the kernel kills all others. So it must wait for the clean-up.
-			code, stdout, stderr = start(`sh -c 'trap "sleep 0.3; echo cleaned up; exit" TERM; kill -TERM 1
-				` + idle + `'; echo next`).wait()
+			// When process 1 exits, the kernel kills all others. So it must wait for a pipeline.
+			code, stdout, stderr = start(`(kill -TERM 1; sleep 1; echo whole) | cat; echo next`).wait()
 			require.Equal(t, 128+15, code, stderr)
-			require.Equal(t, "cleaned up\n", stdout)
+			require.Equal(t, "whole\n", stdout)
 
 			if name == "container" {
+				code, stdout, stderr = start(`sh -c 'trap "sleep 0.3; echo cleaned up; exit" TERM; kill -TERM 1
+					` + idle + `'; echo next`).wait()
+				require.Equal(t, 128+15, code, stderr)
+				require.Equal(t, "cleaned up\n", stdout)
+
 				code, stdout, stderr = start(`(sleep 0.3; echo stored) &`).wait()
 				require.Zero(t, code, stderr)
 				require.Equal(t, "stored\n", stdout)
@@ -269,4 +273,77 @@ func TestTheJobPausesAtExpiryWhileFencelockIsStopped(t *testing.T) {
 	c.signal(syscall.SIGCONT)
 	code, _, _ := c.wait()
 	require.Equal(t, exitLost, code)
+}
+
+func TestAJobInItsGracePausesAtExpiryWhileFencelockIsStopped(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).job(`trap 'echo told' TERM; echo $$; `+idle+`; `+idle,
+		"--ttl", shortTTL, "--max-hold", "2s", "--grace", "1h")
+	pid := number(t, c.line())
+	require.Equal(t, "told", c.line())
+	c.signal(syscall.SIGSTOP)
+	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
+}
+
+func TestAJobHasItsGraceAfterALoss(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t).renewing()
+	c := p.job(`trap 'sleep 1.5; echo cleaned up; exit' TERM; echo ready; `+idle, "--ttl", "1h", "--grace", "20s")
+	require.Equal(t, "ready", c.line())
+	p.steal()
+	code, stdout, _ := c.wait()
+	require.Equal(t, exitLost, code)
+	require.Equal(t, "cleaned up\n", stdout)
+}
+
+// When the guard continues, the deadline that it knows has passed, although the lock is held.
+func TestASuspendedGuardEndsNoJobWhoseLockIsHeld(t *testing.T) {
+	t.Parallel()
+	ttl, err := time.ParseDuration(shortTTL)
+	require.NoError(t, err)
+	p, goOn := somewhere(t).withPlanner()
+	jobs, guards := make([]*command, 8), make([]int, 8) // select chooses at random
+	for i := range jobs {
+		own := p
+		own.prefix += fmt.Sprint(i)
+		jobs[i] = own.job(`echo $PPID; until [ -e "$GO_ON" ]; do sleep 0.2; done; echo done`, "--ttl", shortTTL)
+		guards[i] = number(t, jobs[i].line())
+		killLater(t, guards[i])
+	}
+	send(guards, syscall.SIGSTOP)
+	time.Sleep(ttl)
+	send(guards, syscall.SIGCONT)
+	goOn()
+	for _, c := range jobs {
+		code, stdout, stderr := c.wait()
+		require.Zero(t, code, stderr)
+		require.Equal(t, "done\n", stdout)
+	}
+}
+
+// The guard learns of the expiry and of the program's end at once, and in either order.
+func TestADaemonDoesNotStayPaused(t *testing.T) {
+	t.Parallel()
+	p, goOn := somewhere(t).withPlanner()
+	const n = 8
+	programs, guards, daemons := make([]int, n), make([]int, n), make([]int, n)
+	jobs := make([]*command, n)
+	for i := range jobs {
+		own := p
+		own.prefix += fmt.Sprint(i)
+		jobs[i] = own.job(`echo $$; echo $PPID; setsid sh -c 'echo $$; exec sleep 60 >&- 2>&-' &
+			until [ -e "$GO_ON" ]; do sleep 0.2; done`, "--ttl", shortTTL)
+		programs[i], guards[i], daemons[i] = number(t, jobs[i].line()), number(t, jobs[i].line()), number(t, jobs[i].line())
+		killLater(t, daemons[i])
+		jobs[i].signal(syscall.SIGSTOP)
+		require.NoError(t, syscall.Kill(guards[i], syscall.SIGSTOP))
+	}
+	goOn()
+	ttl, err := time.ParseDuration(shortTTL)
+	require.NoError(t, err)
+	time.Sleep(ttl)
+	testlock.Eventually(t, func() bool { return !slices.ContainsFunc(programs, running) }, "the programs have ended")
+	send(guards, syscall.SIGCONT)
+	testlock.Eventually(t, func() bool { return !slices.ContainsFunc(guards, running) }, "the guards have ended")
+	require.False(t, slices.ContainsFunc(daemons, stopped))
 }

@@ -1,10 +1,16 @@
 package main
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
@@ -18,15 +24,16 @@ const (
 )
 
 // backupJob runs a script of bash, and waits until its uploader reads. $DUMP writes rows forever,
-// and its progress to descriptor 4. $UPLOAD says "committed" when its input ends.
+// and its progress to descriptor 4. $UPLOAD says "committed" when its input ends. It sees that at
+// once, because the dump is too slow to fill the pipe.
 func backupJob(t *testing.T, script string, options ...string) *command {
 	t.Helper()
 	bash := testserver.Binary(t, "install bash", "bash")
 	perl := testserver.Binary(t, "install perl", "perl")
 	p := somewhere(t)
 	p.env = append(slices.Clone(p.env), "SCRIPT=exec 3>&1; "+script, "FIFO="+t.TempDir()+"/fifo",
-		`DUMP=exec `+perl+` -e '$SIG{TERM} = sub { exit } if $ENV{TRAP};
-			for (;;) { print "row\n"; warn "progress\n" }' 2>&4`,
+		`DUMP=exec `+perl+` -e '$| = 1; $SIG{TERM} = sub { exit } if $ENV{TRAP};
+			for (;;) { print "row\n"; warn "progress\n"; select undef, undef, undef, 0.01 }' 2>&4`,
 		`UPLOAD=read line; echo ready >&3; while read line; do :; done; echo committed >&3`)
 	c := p.job(`exec `+bash+` -c "$SCRIPT" 4>/dev/null`, options...)
 	require.Equal(t, "ready", c.line())
@@ -82,6 +89,60 @@ func TestAPipelineFinishesAfterASignal(t *testing.T) {
 	}
 }
 
+// scriptOfTheHelp runs the line of the help that passes TERM on and contains the text.
+func scriptOfTheHelp(t *testing.T, p place, text string, programs map[string]string) (_ *command, dir string) {
+	t.Helper()
+	line := regexp.MustCompile(`(?m)^ +trap .*` + regexp.QuoteMeta(text) + `.*$`).FindString(aboutRun)
+	require.NotEmpty(t, line)
+	dir = t.TempDir()
+	syscall.ForkLock.RLock() // a child that has inherited an open file would make it "busy"
+	for name, program := range programs {
+		assert.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+program), 0o755))
+	}
+	syscall.ForkLock.RUnlock()
+	return p.fence("run", "--", testserver.Binary(t, "install bash", "bash"), "-c", `cd "$0"; `+line, dir), dir
+}
+
+func TestTheHelpPassesTERMOnToAWriter(t *testing.T) {
+	t.Parallel()
+	p, goOn := somewhere(t).withPlanner()
+	c, dir := scriptOfTheHelp(t, p, "./deploy", map[string]string{"deploy": planner})
+	require.Equal(t, "ready", c.line())
+	c.signal(unix.SIGTERM)
+	require.Equal(t, "told", c.line())
+	goOn()
+	code, _, _ := c.wait()
+	require.Equal(t, 128+15, code)
+	log, err := os.ReadFile(filepath.Join(dir, "log"))
+	require.NoError(t, err)
+	require.Equal(t, "ready\ntold\nsignals: 1, the helper lives\n", string(log))
+}
+
+func TestTheHelpPassesTERMOnToAReader(t *testing.T) {
+	t.Parallel()
+	c, _ := scriptOfTheHelp(t, somewhere(t), "./upload", map[string]string{
+		"dump":   "exec yes",
+		"upload": "trap 'echo aborted; exit 3' TERM; echo ready; while read line; do :; done; echo committed",
+	})
+	require.Equal(t, "ready", c.line())
+	c.signal(unix.SIGTERM)
+	code, stdout, _ := c.wait()
+	require.Equal(t, 128+15, code)
+	require.Equal(t, "aborted\n", stdout)
+}
+
+func TestTheScriptsOfTheHelpKeepTheExitCode(t *testing.T) {
+	t.Parallel()
+	for _, want := range []int{0, 3} {
+		exit := fmt.Sprint("exit ", want)
+		for _, name := range []string{"./deploy", "./dump"} {
+			c, _ := scriptOfTheHelp(t, somewhere(t), name, map[string]string{"deploy": exit, "dump": exit, "upload": "cat"})
+			code, _, stderr := c.wait()
+			require.Equal(t, want, code, "%s: %s", name, stderr)
+		}
+	}
+}
+
 func TestLingerCutsNoInput(t *testing.T) {
 	t.Parallel()
 	c := backupJob(t, dumpCommand+` | (trap '' TERM; exec sh -c "$UPLOAD") &`, "--linger", "1ms", "--grace", "100ms")
@@ -94,9 +155,9 @@ func TestLingerCutsNoInput(t *testing.T) {
 // time to commit if the signals take effect one by one.
 func TestNoReaderSeesItsWriterEndWhenTheWholeJobIsStopped(t *testing.T) {
 	t.Parallel()
-	const script = `trap exit USR1; exec 5> >(exec sh -c "$UPLOAD")
-		for i in {1..100}; do sleep 60 >/dev/null 5>&- & done
-		exec 6< <(echo; exec sleep 60); read line <&6; echo >&5; exec 5>&-; wait`
+	const script = `trap exit USR1; mkfifo "$FIFO"; (echo; exec sleep 60) >"$FIFO" &
+		for i in {1..100}; do sleep 60 >/dev/null & done
+		sh -c "$UPLOAD" <"$FIFO" & wait`
 	for name, stop := range map[string]func(*command){
 		"by --linger":   func(c *command) { c.signal(unix.SIGUSR1) },
 		"by --max-hold": func(*command) {},

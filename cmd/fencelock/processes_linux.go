@@ -1,6 +1,8 @@
 package main
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -38,6 +40,33 @@ func (t terminal) foregroundGroup() (int, error) {
 
 // setProcessName sets the name that ps shows, and that killall and pkill match.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
+
+// mayReadFromJob reports whether the standard input of q may come from another process of the job,
+// which makes the job a pipeline. In doubt, it does.
+func (q process) mayReadFromJob() bool {
+	if q.pid < 0 { // a group whose members we cannot see
+		return true
+	}
+	path := fmt.Sprintf("/proc/%d/fd/0", q.pid)
+	ours, _ := os.Readlink("/proc/self/fd/0")
+	input, err := os.Readlink(path)
+	if err == nil && (input == ours || input == os.DevNull) {
+		return false
+	}
+	var file unix.Statx_t // stat(2) would wait for a file server that hangs
+	err = unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file)
+	if err != nil {
+		return !errors.Is(err, unix.ENOENT) && !q.hasEnded()
+	}
+	return file.Mode&unix.S_IFMT != unix.S_IFREG
+}
+
+// hasEnded reports whether q has ended since we have read the table.
+func (q process) hasEnded() bool {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", q.pid))
+	now, ok := parseStat(string(text))
+	return !ok || now.zombie
+}
 
 // processesBelow returns the processes below this one, except those given and their descendants. It
 // reports whether /proc shows them: it may be missing, or belong to another PID namespace. Each

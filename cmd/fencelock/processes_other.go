@@ -21,4 +21,6 @@ func (t terminal) foregroundGroup() (int, error) { return unix.IoctlGetInt(int(t
 
 func setProcessName(string) {}
 
+func (process) mayReadFromJob() bool { return true }
+
 func processesBelow(...int) (found []process, known bool) { return nil, false }

@@ -59,20 +59,13 @@ func (p *program) signal(s unix.Signal) {
 func (p *program) terminateHeir(scriptHandledTERM bool) {
 	members := p.leftovers()
 	heirs := slices.DeleteFunc(slices.Clone(members), func(q process) bool { return !q.isOrphan() })
-	if len(heirs) != 1 || slices.ContainsFunc(members, hasOwnInput) {
+	if len(heirs) != 1 || slices.ContainsFunc(members, process.mayReadFromJob) {
 		return
 	}
 	if !scriptHandledTERM || !heirs[0].handlesTERM {
 		p.told = heirs[0].pid
 		_ = unix.Kill(p.told, unix.SIGTERM)
 	}
-}
-
-// hasOwnInput reports whether the standard input of q may come from another process of the job.
-func hasOwnInput(q process) bool {
-	ours, _ := os.Readlink("/proc/self/fd/0")
-	input, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/0", q.pid))
-	return q.pid > 0 && input != ours && input != os.DevNull // a group gets its TERM in one step
 }
 
 // signalGroup passes on a signal that was sent to the process group of fencelock.

@@ -256,12 +256,14 @@ func TestAReloadDoesNotCutTheBackgroundShort(t *testing.T) {
 func TestTheOnlyCommandOfAScriptGetsOneTERM(t *testing.T) {
 	t.Parallel()
 	for name, launcher := range map[string]string{
-		"behind a script":        `sh -c "$PLANNER"; echo next`,
-		"behind two scripts":     `sh -c 'sh -c "$PLANNER"; echo next'; echo next`,
-		"in another session":     `setsid sh -c "$PLANNER"; echo next`,
-		"a script passes it on":  `trap 'kill $!' TERM; sh -c "$PLANNER" & wait`,
-		"behind replace":         `exec env ` + mainEnv + `=1 "$SELF" replace "$GO_ON.f" -- sh -c 'sh -c "$PLANNER" >&3; echo next' 3>&1`,
-		"an orphan passes it on": `sh -c 'trap "kill \$!" TERM; sh -c "$PLANNER" & wait'; echo next`,
+		"behind a script":          `sh -c "$PLANNER"; echo next`,
+		"behind two scripts":       `sh -c 'sh -c "$PLANNER"; echo next'; echo next`,
+		"in another session":       `setsid sh -c "$PLANNER"; echo next`,
+		"a script passes it on":    `trap 'kill $!' TERM; sh -c "$PLANNER" & wait`,
+		"behind replace":           `exec env ` + mainEnv + `=1 "$SELF" replace "$GO_ON.f" -- sh -c 'sh -c "$PLANNER" >&3; echo next' 3>&1`,
+		"passed on behind replace": `exec env ` + mainEnv + `=1 "$SELF" replace "$GO_ON.f" -- sh -c 'trap "kill \$!" TERM; sh -c "$PLANNER" >&3 & wait' 3>&1`,
+		"it reads a file":          `: >"$GO_ON.in"; sh -c "$PLANNER" <"$GO_ON.in"; echo next`,
+		"an orphan passes it on":   `sh -c 'trap "kill \$!" TERM; sh -c "$PLANNER" & wait'; echo next`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -281,6 +283,89 @@ func TestTheOnlyCommandOfAScriptGetsOneTERM(t *testing.T) {
 			require.False(t, p.status().Held)
 		})
 	}
+}
+
+// The children of a command come and go while the guard looks at them.
+func TestAProcessThatHasEndedMakesNoPipeline(t *testing.T) {
+	t.Parallel()
+	cmd := exec.Command("true")
+	require.NoError(t, cmd.Start())
+	q := process{pid: cmd.Process.Pid}
+	testlock.Eventually(t, q.hasEnded, "it is a zombie")
+	require.False(t, q.mayReadFromJob())
+	require.NoError(t, cmd.Wait())
+	require.False(t, q.mayReadFromJob())
+}
+
+func TestParallelCommandsFinishAfterTERM(t *testing.T) {
+	t.Parallel()
+	p, goOn := somewhere(t).withPlanner()
+	c := p.job(`sh -c "$PLANNER" & sh -c "$PLANNER" & wait`)
+	require.Equal(t, []string{"ready", "ready"}, []string{c.line(), c.line()})
+	c.signal(unix.SIGTERM)
+	c.says("another signal")
+	require.True(t, p.status().Held)
+	goOn()
+	_, stdout, _ := c.wait()
+	require.Equal(t, strings.Repeat("signals: 0, the helper lives\n", 2), stdout)
+}
+
+// make passes TERM on to its recipes. It gives all but one of them a pipe as their input.
+func TestAParallelMakeKeepsTheLockAfterTERM(t *testing.T) {
+	t.Parallel()
+	makeJ := testserver.Binary(t, "install make", "make") + ` -s -j2 -f "$GO_ON.mk" a b`
+	for launcher, signals := range map[string]int{"exec": 1, "command": 0} {
+		t.Run(launcher, func(t *testing.T) {
+			t.Parallel()
+			p, goOn := somewhere(t).withPlanner()
+			p.env = append(p.env, "MAKEFLAGS=", `RULE=a b: ; @exec sh -c "$$PLANNER"`)
+			c := p.job(`echo "$RULE" >"$GO_ON.mk"; ` + launcher + " " + makeJ + `; echo next`)
+			require.Equal(t, []string{"ready", "ready"}, []string{c.line(), c.line()})
+			c.signal(unix.SIGTERM)
+			if signals == 0 {
+				c.says("another signal")
+			} else {
+				require.Equal(t, []string{"told", "told"}, []string{c.line(), c.line()})
+			}
+			require.True(t, p.status().Held)
+			goOn()
+			_, stdout, _ := c.wait()
+			require.Equal(t, strings.Repeat(fmt.Sprintf("signals: %d, the helper lives\n", signals), 2), stdout)
+			require.False(t, p.status().Held)
+		})
+	}
+}
+
+func TestALossOrMaxHoldStopsWhatASignalHasLeft(t *testing.T) {
+	t.Parallel()
+	for option, want := range map[string]int{"--max-hold=1h": exitLost, "--max-hold=6s": exitMaxHold} {
+		t.Run(option, func(t *testing.T) {
+			if want == exitMaxHold && testing.Short() {
+				t.Skip("it waits for the limit")
+			}
+			t.Parallel()
+			p := somewhere(t).renewing()
+			c := p.job(`sleep 60 | sh -c 'echo $$; exec sleep 60'; echo next`, option, "--ttl", "1h", "--grace", "1h")
+			pid := number(t, c.line())
+			c.signal(unix.SIGTERM)
+			c.says("another signal")
+			if want == exitLost {
+				p.steal()
+			}
+			code, _, _ := c.wait()
+			require.Equal(t, want, code)
+			require.False(t, running(pid))
+		})
+	}
+}
+
+func TestASignalDoesNotLiftALingerThatAlreadyCounts(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).job(`sleep 60 | sleep 60 &`, "--linger", "3s", "--grace", "1ms")
+	c.says("the lock stays")
+	c.signal(unix.SIGTERM)
+	code, _, _ := c.wait()
+	require.Equal(t, exitMaxHold, code)
 }
 
 func TestTheOnlyCommandOfAScriptGetsATERMThatHasBypassedFencelock(t *testing.T) {
@@ -318,7 +403,7 @@ func TestLingerCountsAfterACrashOrATimeout(t *testing.T) {
 // Many containers run such a script, and get KILL if they do not end within ten seconds.
 func TestAChildWithoutAHandlerEndsWithTheProgram(t *testing.T) {
 	t.Parallel()
-	c := somewhere(t).job(`trap 'exit 7' TERM; sh -c 'echo $$; exec sleep 99' & wait`, "--linger", "1h")
+	c := somewhere(t).job(`trap 'exit 7' TERM; sh -c 'echo $$; exec sleep infinity' & wait`, "--linger", "1h")
 	pid := number(t, c.line())
 	c.signal(unix.SIGTERM)
 	code, _, _ := c.wait()

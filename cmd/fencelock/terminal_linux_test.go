@@ -9,6 +9,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -163,12 +164,12 @@ func TestCtrlCReachesTheProgramOnce(t *testing.T) {
 func TestASecondCtrlCEndsTheLeftovers(t *testing.T) {
 	t.Parallel()
 	p := somewhere(t)
-	c := p.console("-c", `$RUN --grace 1ms -- sh -c 'trap "exit 3" INT
+	c := p.console("-c", `$RUN --linger 1ms --grace 1ms -- sh -c 'trap "exit 3" INT
 		sh -c "echo pid \$\$; exec sleep 60" & wait'; echo "code $?"`)
 	pid := c.number("pid ")
 	c.press(ctrlC)
 	c.see(fmt.Sprintf("sleep[%d]; another signal stops them", pid))
-	require.True(t, running(pid))
+	require.Never(t, func() bool { return !running(pid) }, time.Second/2, time.Second/10)
 	require.True(t, p.status().Held)
 	c.press(ctrlC)
 	c.see("code 3")
@@ -313,4 +314,26 @@ func TestAProgramThatCtrlZMissesPausesAtExpiry(t *testing.T) {
 	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
 	c.press("fg\n")
 	testlock.Eventually(t, func() bool { return !running(pid) }, "fencelock has stopped it")
+}
+
+// The kernel stops our whole group if one of its processes reads in the background.
+func TestAJobThatReadsInTheBackgroundPausesAtExpiry(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).console("-i")
+	c.press("$RUN --ttl " + shortTTL + ` -- sh -c 'setsid sh -c "echo \$\$; exec sleep 60" |` +
+		` (read pid; echo job pid\ $pid; read answer </dev/tty)' &` + "\n")
+	pid := c.number("job pid ")
+	killLater(t, pid)
+	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
+}
+
+// A shell ignores Ctrl-Z inside $(...), where it would wait forever for a stopped program.
+func TestTheProgramInheritsThatCtrlZIsIgnored(t *testing.T) {
+	t.Parallel()
+	c := somewhere(t).console("-i")
+	c.press("bash --norc -i\n") // Ctrl-Z never stops the group of a session's first shell
+	c.press(`answer=$($RUN -- sh -c 'echo job\ ready >&2; read answer; echo $answer'); echo "got $answer"` + "\n")
+	c.see("job ready")
+	c.press(ctrlZ + "yes\n")
+	c.see("got yes")
 }
