@@ -126,6 +126,38 @@ func TestAnOutageWithinTheMarginLosesNoSlot(t *testing.T) {
 	}
 }
 
+// The server grants the claim, and the connection breaks before the reply. That grant refuses the
+// other replica, so nobody but this one can run the slot.
+func TestAClaimWhoseReplyIsLostLosesNoSlot(t *testing.T) {
+	inFleet(t, 24*time.Hour, func(f *fleet) {
+		l, other := f.replica(), f.replica()
+		l.Link().Delay(second)
+		var all sync.WaitGroup
+		all.Go(func() {
+			time.Sleep(second / 2)
+			l.Link().Cut()
+			assert.NoError(t, f.run(other, 0, 0, nil))
+			time.Sleep(second)
+			l.Link().Heal()
+		})
+		require.NoError(t, f.run(l, 0, 0, nil))
+		all.Wait()
+		require.Equal(t, []int{0}, f.ran)
+	})
+}
+
+func TestAnOutageBeyondTheMarginCostsFewRequests(t *testing.T) {
+	inFleet(t, 24*time.Hour, func(f *fleet) {
+		failure, attempts := errors.New("restarting"), 0
+		f.server.Fail(failure)
+		defer f.server.Fail(nil)
+		l := hooked{f.replica(), claim, func() { attempts++ }, func() {}}
+		require.ErrorIs(t, f.run(l, 0, 0, nil), failure)
+		require.Equal(t, 10*second, time.Since(f.start))
+		require.Less(t, attempts, 50)
+	})
+}
+
 func TestARefusalAfterAFailureIsAnError(t *testing.T) {
 	inFleet(t, minute, func(f *fleet) {
 		require.NoError(t, f.run(f.replica(), 0, 0, nil))

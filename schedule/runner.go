@@ -14,7 +14,7 @@ import (
 
 const (
 	claimSuffix   = "/schedule"
-	maxName       = option.MaxName - len(claimSuffix+"/0")
+	maxName       = option.MaxName - len(evenReceipt)
 	claimAttempts = 4
 )
 
@@ -95,13 +95,12 @@ func (r *runner) acquireClaim(ctx context.Context, s slot) (fencelock.Lock, erro
 		}
 		lock, err := r.locker.Acquire(ctx, r.name+claimSuffix,
 			r.settings.options(s, fencelock.Wait(0), fencelock.MinHold(hold))...)
-		held, refused := errors.AsType[*fencelock.HeldError](err)
 		switch {
-		case mayPass(err):
+		case retryable(err):
 			failure = cmp.Or(failure, err)
-		case !refused:
+		case !errors.Is(err, fencelock.ErrHeld):
 			return lock, err
-		case failure == nil && (held.Holder != "" || held.For != 0 || attempt == claimAttempts):
+		case failure == nil && (!maySplit(err) || attempt == claimAttempts):
 			return nil, err
 		}
 		if s.pause(ctx) != nil {
@@ -110,15 +109,15 @@ func (r *runner) acquireClaim(ctx context.Context, s slot) (fencelock.Lock, erro
 	}
 }
 
-// mayPass reports whether an attempt has failed in a way that a later one may not.
-func mayPass(err error) bool {
-	return err != nil && !errors.Is(err, fencelock.ErrHeld) &&
-		!errors.Is(err, fencelock.ErrClosed) && !option.IsInvalid(err)
+// maySplit reports whether a refusal knows of no holder, as after a split vote.
+func maySplit(refusal error) bool {
+	held, ok := errors.AsType[*fencelock.HeldError](refusal)
+	return ok && held.Holder == "" && held.For == 0
 }
 
 // work runs the job for a slot that this replica has claimed. No other replica will, so it tries
-// again if it cannot reach the server.
-func (r *runner) work(ctx context.Context, s slot) (err error) {
+// again if it cannot reach the server, for as long as it would wait for the lock.
+func (r *runner) work(ctx context.Context, s slot) error {
 	ctx, cancel := context.WithDeadline(ctx, s.deadline())
 	defer cancel()
 	// The previous job has ended by due. If its replica has died, its lock stays for one more TTL,
@@ -132,19 +131,23 @@ func (r *runner) work(ctx context.Context, s slot) (err error) {
 		}
 		return s.explainOverrun(r.job(ctx, s.due, token))
 	}
+	var failure error // the first one, which may explain the last
 	for {
 		wait := max(time.Until(expired).Truncate(time.Millisecond), 0)
-		err = fencelock.WithLock(ctx, r.locker, r.name, job, r.settings.options(s, fencelock.Wait(wait))...)
-		if granted || !mayPass(err) || wait == 0 || s.pause(ctx) != nil {
-			break
+		opts := r.settings.options(s, fencelock.Wait(wait))
+		err := fencelock.WithLock(ctx, r.locker, r.name, job, opts...)
+		switch {
+		case granted:
+			return err
+		case errors.Is(err, fencelock.ErrHeld):
+			// The result must not match ErrHeld, which callers take for "another replica runs it".
+			held := errors.New("no replica runs it, because its lock stayed held: " + err.Error())
+			return errors.Join(held, failure, ctx.Err())
+		case !retryable(err) || wait == 0 || s.pause(ctx) != nil:
+			return errors.Join(err, failure)
 		}
+		failure = cmp.Or(failure, err)
 	}
-	if granted || !errors.Is(err, fencelock.ErrHeld) {
-		return err
-	}
-	// The result must not match ErrHeld, which callers take for "another replica runs it".
-	return errors.Join(errors.New("no replica runs it, because its lock stayed held: "+err.Error()),
-		ctx.Err())
 }
 
 func (r *runner) describe(s slot, err error) error {
