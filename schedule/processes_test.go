@@ -21,6 +21,7 @@ import (
 
 func TestMain(m *testing.M) {
 	testserver.RegisterWorker("replica", replica)
+	testserver.RegisterWorker("biller", biller)
 	testserver.Main(m)
 }
 
