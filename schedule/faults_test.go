@@ -140,7 +140,7 @@ func TestAClaimWhoseReplyIsLostLosesNoSlot(t *testing.T) {
 			time.Sleep(second)
 			l.Link().Heal()
 		})
-		require.NoError(t, f.run(l, 0, 0, nil))
+		assert.NoError(t, f.run(l, 0, 0, nil))
 		all.Wait()
 		require.Equal(t, []int{0}, f.ran)
 	})
