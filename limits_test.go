@@ -48,6 +48,6 @@ func TestAPrefixHasAtMost8192Bytes(t *testing.T) {
 	require.Less(t, len(err.Error()), 1000)
 
 	err = elect.New(locker, "a", fencelock.Prefix(longest+"p")).Run(t.Context(), noWork)
-	require.ErrorContains(t, err, "is for New only")
+	require.ErrorContains(t, err, "is only for the constructor")
 	require.Less(t, len(err.Error()), 1000)
 }

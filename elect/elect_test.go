@@ -43,13 +43,13 @@ func TestBadInputIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	server.Fail(errors.New("a request was sent"))
 	locker := open(t, server)
 	for want, e := range map[string]*Election{
-		"the Locker is nil":               New(nil, "a"),
-		"the name of the lock is empty":   New(locker, ""),
-		"Wait(0s) has no meaning":         New(locker, "a", fencelock.Wait(0)),
-		"several leaders":                 New(locker, "a", fencelock.Shared()),
-		"option 0 is nil":                 New(locker, "a", nil),
-		"option TTL(1ns) is too short":    New(locker, "a", fencelock.TTL(1)),
-		"option Prefix(\"x\") is for New": New(locker, "a", fencelock.Prefix("x")),
+		"the Locker is nil":                                New(nil, "a"),
+		"the name of the lock is empty":                    New(locker, ""),
+		"Wait(0s) has no meaning":                          New(locker, "a", fencelock.Wait(0)),
+		"several leaders":                                  New(locker, "a", fencelock.Shared()),
+		"option 0 is nil":                                  New(locker, "a", nil),
+		"option TTL(1ns) is too short":                     New(locker, "a", fencelock.TTL(1)),
+		"option Prefix(\"x\") is only for the constructor": New(locker, "a", fencelock.Prefix("x")),
 	} {
 		require.ErrorContains(t, e.Run(t.Context(), ignore), want)
 		require.False(t, e.IsLeader())

@@ -172,7 +172,7 @@ func TestOnlyOpenLeaseTakesPoolSize(t *testing.T) {
 	_, err = pg.OpenLease(pool.Config(), pg.PoolSize(3))
 	require.ErrorContains(t, err, "pg.OpenLease: option PoolSize(3) must be from 4 to")
 
-	const refusal = "option pg.PoolSize is for OpenLease only"
+	const refusal = "option pg.PoolSize is not allowed here: it is for pg.OpenLease"
 	size := pg.PoolSize(8)
 	_, err = pg.NewLease(pool, size)
 	require.ErrorContains(t, err, refusal)

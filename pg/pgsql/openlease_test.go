@@ -51,7 +51,7 @@ func TestOnlyOpenLeaseTakesPoolSize(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, l.Close(t.Context()))
 
-	const refusal = "option pg.PoolSize is for OpenLease only"
+	const refusal = "option pg.PoolSize is not allowed here: it is for pg.OpenLease"
 	_, err = pgsql.NewLease(db, size)
 	require.ErrorContains(t, err, refusal)
 	require.ErrorContains(t, pgsql.Migrate(t.Context(), db, size), refusal)
