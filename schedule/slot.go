@@ -45,10 +45,10 @@ func (s slot) deadline() time.Time { return s.following().due.Add(-s.margin()) }
 // slot.
 func (s slot) ttlRange() (shortest, longest time.Duration) { return 3 * s.margin(), s.period / 2 }
 
-// await sleeps until t or until ctx ends, in steps, because a timer ignores the wall clock.
-func (s slot) await(ctx context.Context, t time.Time) {
-	for time.Now().Before(t) && ctx.Err() == nil {
-		_ = backoff.Sleep(ctx, min(time.Until(t), s.margin()/2))
+// await sleeps until the slot is due or ctx ends, in steps, because a timer ignores the wall clock.
+func (s slot) await(ctx context.Context) {
+	for time.Now().Before(s.due) && ctx.Err() == nil {
+		_ = backoff.Sleep(ctx, min(time.Until(s.due), s.margin()/2))
 	}
 }
 
