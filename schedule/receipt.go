@@ -17,12 +17,16 @@ import (
 // Two names take turns, because a run can end while the previous receipt is still held.
 const evenReceipt, oddReceipt = claimSuffix + "/0", claimSuffix + "/1"
 
-// receipt returns the name of the receipt of s.
+// receipt returns the name of the receipt of s, such as "report/schedule/0/1m0s". It includes the
+// period, because a receipt of another period says nothing about s, nor about how long its claim
+// stays taken. Only a job's name of almost the greatest length leaves no room for the period.
 func (r *runner) receipt(s slot) string {
+	turn := oddReceipt
 	if s.due.Truncate(2 * s.period).Equal(s.due) {
-		return r.name + evenReceipt
+		turn = evenReceipt
 	}
-	return r.name + oddReceipt
+	name := r.name + turn + "/" + s.period.String()
+	return name[:min(len(name), option.MaxName)]
 }
 
 // hasReceipts is false if the locks belong to a session, as on ZooKeeper. A receipt would end with

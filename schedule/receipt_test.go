@@ -115,6 +115,30 @@ func TestAChangedPeriodGivesOneWarning(t *testing.T) {
 	require.Equal(t, []string{newJob, newJob}, takeLog(logged))
 }
 
+// The claim of the short period has ended while the long one still allows a claim.
+func TestARestartWithALongerPeriodRepeatsNoSlot(t *testing.T) {
+	inFleet(t, 10*second, func(f *fleet) {
+		f.everyUntil(f.replica(), 6, 3*second, nil)
+		f.period, f.ran = minute, nil
+		f.everyUntil(f.replica(), 2, 30*second, nil)
+		require.Equal(t, []int{2}, f.ran)
+	})
+}
+
+func TestTheReceiptOfALongerPeriodHidesNoLoss(t *testing.T) {
+	logged := captureLevel(t, slog.LevelWarn)
+	inFleet(t, 24*time.Hour, func(f *fleet) {
+		f.everyUntil(f.replica(), 1, 30*second, nil)
+		logged.Reset()
+		f.start, f.period = f.due(1), time.Hour
+		for _, slot := range []int{1, 3, 6} {
+			f.sleepUntil(slot, -minute)
+			f.everyUntil(f.replica(), slot, minute, nil)
+		}
+	})
+	require.Equal(t, []string{newJob, "02:00:00", "05:00:00"}, takeLog(logged))
+}
+
 func TestAShortOutageAtTheEndOfARunGivesNoWarning(t *testing.T) {
 	logged := captureLevel(t, slog.LevelWarn)
 	inFleet(t, minute, func(f *fleet) {
