@@ -186,6 +186,24 @@ func TestARestartAcrossASlotRunsItUnlessTheServerIsEmpty(t *testing.T) {
 	}
 }
 
+// Run stands for a replica with another clock. Whichever of the two is second must find the claim.
+func TestAReplicaThatStartsWithinTheMarginRepeatsNoSlotDespiteClockSkew(t *testing.T) {
+	for skew := second - margin; skew < margin; skew += second {
+		for offset := time.Duration(0); offset < margin; offset += second / 2 {
+			inFleet(t, minute, func(f *fleet) {
+				f.everyUntil(f.replica(), 1, 30*second, nil)
+				var other sync.WaitGroup
+				l := f.replica()
+				other.Go(func() { assert.NoError(t, f.run(l, 2, skew, nil)) })
+				f.sleepUntil(2, offset)
+				f.everyUntil(f.replica(), 2, 30*second, nil)
+				other.Wait()
+				require.Equal(t, []int{1, 2}, f.ran, "skew %v at %v", skew, offset)
+			})
+		}
+	}
+}
+
 func TestReplicasThatStartTogetherOnAnEmptyServerRepeatNoSlot(t *testing.T) {
 	for _, wrapped := range []bool{false, true} {
 		inFleet(t, minute, func(f *fleet) {
