@@ -29,6 +29,11 @@ import (
 //     fencedInvoice resets the fence to 0.
 //   - Do not use this code in a transaction. MongoDB does not lock a document for a transaction
 //     whose write leaves it unchanged, so a stale holder could still commit.
+//   - With version 1 of the driver, run this code on your own client, and open a client of version 2
+//     for the locks only. Version 2 silently damages the types of version 1: it stores a Decimal128
+//     as {}, and an ObjectID as binary data.
+//   - Leave fence_token out of the structs that you write through the module, because it refuses
+//     every update of that field.
 
 type fencedInvoice struct {
 	Total int64           `bson:"total"`
