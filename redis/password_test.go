@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/redis"
 )
@@ -89,6 +90,54 @@ func TestAQuietLockOutlivesAChangedPassword(t *testing.T) {
 			for range c.locks {
 				require.NoError(t, <-renewals)
 			}
+		})
+	}
+}
+
+// go-redis has a second pool for pipelines, so batches of renewals keep only that one open.
+func TestTheLastLockOfABatchOutlivesAChangedPassword(t *testing.T) {
+	t.Parallel()
+	for name, isCluster := range map[string]bool{"one server": false, "Cluster": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var servers []*testserver.Redis
+			if isCluster {
+				servers = testserver.RedisCluster(t).Nodes
+			} else {
+				servers = append(servers, testserver.StartRedis(t))
+			}
+			onAll := func(command ...string) {
+				for _, s := range servers {
+					s.Do(command...)
+				}
+			}
+			onAll("ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all")
+			client := closing(t, goredis.NewUniversalClient(&goredis.UniversalOptions{
+				Addrs: []string{servers[0].Addr()}, IsClusterMode: isCluster,
+				Username: "app", Password: "old", ReadTimeout: patience, DialTimeout: patience,
+			}))
+			renewals := make(chan error, 100)
+			l := open(t, client, fencelock.TTL(time.Hour), fencelock.Holder(""),
+				fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+					if e.Kind == fencelock.EventRenew {
+						renewals <- e.Err
+					}
+				}))
+			first, last := acquire(t, l, "{n}:1"), acquire(t, l, "{n}:2")
+			onAll("CLIENT", "KILL", "USER", "app") // stands for the idle limit
+			lease.RenewNow(first, last)
+			require.NoError(t, <-renewals)
+			require.NoError(t, <-renewals)
+
+			onAll("ACL", "SETUSER", "app", "<old", ">new")
+			defer onAll("ACL", "SETUSER", "app", ">old") // for Close
+			require.NoError(t, first.Release(long(t)))
+			lease.RenewNow(last)
+			require.NoError(t, <-renewals)
+
+			onAll("CLIENT", "KILL", "USER", "app")
+			lease.RenewNow(last)
+			require.ErrorContains(t, <-renewals, "WRONGPASS", "no connection is left")
 		})
 	}
 }
