@@ -31,7 +31,8 @@ const (
 //   - DialerRetries is 1.
 //   - ConnMaxIdleTime is 12 s, because a renewal has no time to try many connections that have died
 //     silently. That assumes a TTL of 30 s or more. For a shorter one, set two fifths of the TTL.
-//     With a longer one, a Locker renews every 10 s, so that it needs no new connection.
+//     With a longer one, a Locker renews every 10 s, so that it needs no new connection. With
+//     more than 10,000 locks it renews less often, so a changed password can make it lose them.
 //   - ClusterStateReloadInterval is 5 s.
 //   - For one server with a host name, the EndpointType of MaintNotificationsConfig is "none",
 //     because go-redis would wait for DNS to choose one. After a notice of maintenance, the client

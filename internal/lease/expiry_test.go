@@ -62,3 +62,13 @@ func TestARenewalComesBeforeTheClientClosesItsIdleConnection(t *testing.T) {
 		})
 	}
 }
+
+func TestAnIdleLimitDoesNotFloodTheServerWithRenewals(t *testing.T) {
+	l := &Locker{IdleLimit: 12 * time.Second}
+	for leases, want := range map[int]time.Duration{
+		10_000: 10 * time.Second, 100_000: 100 * time.Second, 2_000_000: 20 * time.Minute,
+	} {
+		l.renewals.heap = make([]*lease, leases)
+		require.Equal(t, want, l.renewAfterLocked(time.Hour), leases)
+	}
+}

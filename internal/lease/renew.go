@@ -43,29 +43,31 @@ func (r *renewals) Pop() any {
 	return s
 }
 
-// renewAfter returns when a lease is renewed: a third of the TTL after the last confirmed request,
-// or sooner if the client would have closed its idle connection by then. Otherwise each renewal in
-// a quiet process would need a login, which fails after a change of the password.
-func (l *Locker) renewAfter(ttl time.Duration) time.Duration {
+// renewAfterLocked returns when a lease is renewed: a third of the TTL after the last confirmed
+// request, or sooner if the client would have closed its idle connection by then. Otherwise each
+// renewal in a quiet process would need a login, which fails after a change of the password.
+func (l *Locker) renewAfterLocked(ttl time.Duration) time.Duration {
 	if l.IdleLimit <= 0 {
 		return ttl / 3
 	}
-	const shortest = defaultTTL / 3 // so that a tiny idle limit cannot flood the server
+	// Neither a tiny idle limit nor a great number of leases may flood the server.
+	shortest := max(defaultTTL/3, time.Duration(l.renewals.Len())*time.Millisecond)
 	return min(ttl/3, max(l.IdleLimit/6*5, shortest))
 }
 
-// firstRenewalAfter returns when a new lease is renewed for the first time. That is sooner if the renewal has to tell the
-// server who holds the lock, but not so soon that short locks would need another request.
-func (l *Locker) firstRenewalAfter(g Grant) time.Duration {
+// firstRenewalAfterLocked returns when a new lease is renewed for the first time. That is sooner if
+// the renewal has to tell the server who holds the lock, but not so soon that short locks would
+// need another request.
+func (l *Locker) firstRenewalAfterLocked(g Grant) time.Duration {
 	if g.HolderMissing {
-		return min(100*time.Millisecond, l.renewAfter(g.TTL))
+		return min(100*time.Millisecond, l.renewAfterLocked(g.TTL))
 	}
-	return l.renewAfter(g.TTL)
+	return l.renewAfterLocked(g.TTL)
 }
 
 // scheduleRenewalLocked begins to renew a new lease.
 func (l *Locker) scheduleRenewalLocked(s *lease) {
-	s.checkAt = earlier(s.grant.Since.Add(l.firstRenewalAfter(s.grant)), s.deadline)
+	s.checkAt = earlier(s.grant.Since.Add(l.firstRenewalAfterLocked(s.grant)), s.deadline)
 	heap.Push(&l.renewals, s)
 	l.setRenewTimerLocked()
 }
@@ -117,7 +119,7 @@ func (l *Locker) renewDue() {
 			continue
 		}
 		// While a lease is being renewed, its checkAt is its deadline. If that comes first, all others are due later still.
-		if s.renewing || s.checkAt.After(now.Add(l.firstRenewalAfter(s.grant)/8)) {
+		if s.renewing || s.checkAt.After(now.Add(l.firstRenewalAfterLocked(s.grant)/8)) {
 			break
 		}
 		// From now on, the timer waits for the deadline. So a renewal that hangs cannot delay the notification.
@@ -188,12 +190,12 @@ func (l *Locker) endRenewalLocked(s *lease, g Grant, err error, sent time.Time) 
 			s.grant.Since, s.grant.TTL, s.deadline = g.Since, g.TTL, d
 		}
 		s.grant.HolderMissing, s.renewErr = false, nil
-		l.moveRenewalLocked(s, s.grant.Since.Add(l.renewAfter(s.grant.TTL)))
+		l.moveRenewalLocked(s, s.grant.Since.Add(l.renewAfterLocked(s.grant.TTL)))
 	case errors.As(err, &loss):
 		l.loseLocked(s, *loss)
 	default:
 		s.renewErr = err
-		l.moveRenewalLocked(s, sent.Add(l.renewAfter(s.grant.TTL)/4))
+		l.moveRenewalLocked(s, sent.Add(l.renewAfterLocked(s.grant.TTL)/4))
 	}
 }
 
