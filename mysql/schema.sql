@@ -1,4 +1,4 @@
--- Tables of fencelock for MySQL 8.0.1+ and MariaDB 10.6+, with the default prefix. mysql.Migrate creates the same.
+-- Tables of fencelock for MySQL and MariaDB, with the default prefix. mysql.Migrate creates the same.
 -- lock_key is SHA-256(prefix + name); name is a readable copy of prefix + name for operators, and identifies nothing.
 -- Times are microseconds since 1970 in UTC.
 

@@ -1,4 +1,4 @@
--- The tables of fencelock for PostgreSQL 14 and later. pg.Migrate creates them, and pg.DDL
+-- The tables of fencelock for PostgreSQL. pg.Migrate creates them, and pg.DDL
 -- returns this text for another schema or other names. Nothing here may be changed later
 -- except by adding to it.
 
