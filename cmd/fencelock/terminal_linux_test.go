@@ -304,11 +304,17 @@ func TestNothingOutlivesAFencelockThatIsKilledOnATerminal(t *testing.T) {
 	testlock.Eventually(t, func() bool { return !running(job) }, "it was killed")
 }
 
+// awaitGuard begins a script. It waits until the guard ignores TSTP, TTIN and TTOU (0x380000),
+// which the guard does only after it has started the program.
+const awaitGuard = `until grep -q "^SigIgn:.*[37bf][89a-f]....$" /proc/$PPID/status; ` +
+	`do sleep 0.01; done; `
+
 // Ctrl-Z does not reach a program that has left its process group.
 func TestAProgramThatCtrlZMissesPausesAtExpiry(t *testing.T) {
 	t.Parallel()
 	c := somewhere(t).console("-i")
-	c.press("$RUN --ttl " + shortTTL + " -- setsid -w sh -c 'echo job pid\\ $$; exec sleep 60'\n")
+	c.press("$RUN --ttl " + shortTTL + " -- setsid -w sh -c '" + awaitGuard +
+		"echo job pid\\ $$; exec sleep 60'\n")
 	pid := c.number("job pid ")
 	c.press(ctrlZ)
 	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
@@ -320,7 +326,8 @@ func TestAProgramThatCtrlZMissesPausesAtExpiry(t *testing.T) {
 func TestAJobThatReadsInTheBackgroundPausesAtExpiry(t *testing.T) {
 	t.Parallel()
 	c := somewhere(t).console("-i")
-	c.press("$RUN --ttl " + shortTTL + ` -- sh -c 'setsid sh -c "echo \$\$; exec sleep 60" |` +
+	c.press("$RUN --ttl " + shortTTL + ` -- sh -c '` + awaitGuard +
+		`setsid sh -c "echo \$\$; exec sleep 60" |` +
 		` (read pid; echo job pid\ $pid; read answer </dev/tty)' &` + "\n")
 	pid := c.number("job pid ")
 	killLater(t, pid)
