@@ -48,7 +48,7 @@ func Migrate(ctx context.Context, db *gorm.DB, opts ...fencelock.Option) error {
 	if err != nil {
 		return err
 	}
-	return migrate(ctx, pool, opts...)
+	return migrate(withValuesOf(ctx, db.Statement.Context), pool, opts...)
 }
 
 // WithTxLock runs fn in a transaction that has the lock on name. It is [pgsql.WithTxLock] or
@@ -61,6 +61,7 @@ func WithTxLock(
 	if err != nil {
 		return err
 	}
+	ctx = withValuesOf(ctx, db.Statement.Context)
 	return call(ctx, pool, name, adapt(ctx, db, fn), opts...)
 }
 
@@ -73,6 +74,7 @@ func WithTxLocks(
 	if err != nil {
 		return err
 	}
+	ctx = withValuesOf(ctx, db.Statement.Context)
 	return call(ctx, pool, names, adapt(ctx, db, fn), opts...)
 }
 
@@ -86,6 +88,7 @@ func WithFence(
 	if err != nil {
 		return err
 	}
+	ctx = withValuesOf(ctx, db.Statement.Context)
 	return call(ctx, pool, name, token, adapt(ctx, db, fn), opts...)
 }
 
@@ -98,5 +101,6 @@ func WithFences(
 	if err != nil {
 		return err
 	}
+	ctx = withValuesOf(ctx, db.Statement.Context)
 	return call(ctx, pool, names, tokens, adapt(ctx, db, fn), opts...)
 }

@@ -16,7 +16,7 @@ func adapt(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) func(*sql.
 	return func(tx *sql.Tx) error {
 		// Clauses gives the conditions with which a query of db would start, such as a tenant's.
 		// WithContext alone would bring back those that Session(NewDB) has dropped.
-		session := db.Clauses().WithContext(withValuesOf(ctx, db.Statement.Context))
+		session := db.Clauses().WithContext(ctx)
 		session.Statement.ConnPool = tx // as gorm.DB.Begin does
 		if err := fn(session); err != nil {
 			return err
@@ -25,9 +25,9 @@ func adapt(ctx context.Context, db *gorm.DB, fn func(*gorm.DB) error) func(*sql.
 	}
 }
 
-// withValuesOf returns ctx with the values of the handle's context that ctx lacks. A plugin may
-// read the tenant from there. If the handle has nothing to add, ctx keeps its type, which some
-// hooks assert.
+// withValuesOf returns ctx with the values of the handle's context that ctx lacks. A plugin, or a
+// hook of the driver, may read the tenant from there. If the handle has nothing to add, ctx keeps
+// its type, which some hooks assert.
 func withValuesOf(ctx, handle context.Context) context.Context {
 	if handle == context.Background() || reflect.ValueOf(handle).Comparable() && handle == ctx {
 		return ctx

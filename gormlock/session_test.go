@@ -6,11 +6,15 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
 	"github.com/fencelock/fencelock/gormlock"
+	"github.com/fencelock/fencelock/internal/test/testserver"
 )
 
 type tenantKey struct{}
@@ -68,6 +72,35 @@ func TestTheFunctionChangesTheSameTenantsAsInATransactionOfGORM(t *testing.T) {
 			require.NotEmpty(t, balances(t, test.handle), "the handle stays usable")
 		}
 	})
+}
+
+// Row-level security often gets its tenant in this way.
+func TestAHookOfTheDriverGetsTheTenantOfTheHandle(t *testing.T) {
+	config, err := pgx.ParseConfig(testserver.EmptyPostgres(t).URL())
+	require.NoError(t, err)
+	setTenant := func(ctx context.Context, c *pgx.Conn) error {
+		tenant, _ := ctx.Value(tenantKey{}).(string)
+		_, failure := c.Exec(ctx, "SELECT set_config('app.tenant', $1, false)", tenant)
+		return failure
+	}
+	pool := stdlib.OpenDB(*config,
+		stdlib.OptionAfterConnect(setTenant), stdlib.OptionResetSession(setTenant))
+	t.Cleanup(func() { _ = pool.Close() })
+	db, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}))
+	require.NoError(t, err)
+	require.NoError(t, gormlock.Migrate(t.Context(), db))
+
+	var tenant string
+	readTenant := func(tx *gorm.DB) error {
+		return tx.Raw("SELECT current_setting('app.tenant')").Scan(&tenant).Error
+	}
+	handle := db.WithContext(context.WithValue(t.Context(), tenantKey{}, "2"))
+	require.NoError(t, handle.Transaction(readTenant))
+	require.Equal(t, "2", tenant)
+	for name, guard := range guards {
+		require.NoError(t, guard(t.Context(), handle, readTenant), name)
+		assert.Equal(t, "2", tenant, name)
+	}
 }
 
 func TestTheContextOfTheCallComesFirst(t *testing.T) {
