@@ -135,3 +135,55 @@ func TestTheLimitsOfAWaitReachNeitherTheFunctionNorThePool(t *testing.T) {
 		require.Equal(t, wantSession, ask(db.QueryRow(session)), name)
 	}
 }
+
+func TestTheLevelReachesTheFunctionButNotThePool(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	s.Exec("CREATE TABLE t (n int) ENGINE = InnoDB")
+	db, sp := warmPool(t, s)
+	seesCommits := func(tx *sql.Tx) bool {
+		var before, after int
+		require.NoError(t, tx.QueryRow("SELECT COUNT(*) FROM t").Scan(&before))
+		s.Exec("INSERT INTO t VALUES (1)")
+		require.NoError(t, tx.QueryRow("SELECT COUNT(*) FROM t").Scan(&after))
+		return after > before
+	}
+	for _, name := range []string{"known", "new", "held"} {
+		if name == "held" {
+			holdUntilRefused(t, s, sp, name)
+		}
+		require.NoError(t, mysql.WithTxLock(long(t), db, name, func(tx *sql.Tx) error {
+			require.True(t, seesCommits(tx), name)
+			return nil
+		}, fencelock.Wait(time.Hour)))
+		next := begin(t, db)
+		require.False(t, seesCommits(next), name)
+		require.NoError(t, next.Rollback())
+	}
+}
+
+func TestEachKindOfAttemptLosesItsLockInAPause(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"known", "new", "held"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := database(t)
+			s.Exec("CREATE TABLE t (n int) ENGINE = InnoDB")
+			db, sp := warmPool(t, s)
+			if name == "held" {
+				holdUntilRefused(t, s, sp, name)
+			}
+			other, patient := dial(t, s.DSN()), fencelock.Wait(time.Hour)
+			err := mysql.WithTxLock(long(t), db, name, func(tx *sql.Tx) error {
+				if _, failure := tx.Exec("INSERT INTO t VALUES (1)"); failure != nil {
+					return failure
+				}
+				require.NoError(t, mysql.WithTxLock(long(t), other, name, nothing, patient))
+				return nil
+			}, patient, mysql.IdleTimeout(2*time.Second))
+			require.ErrorContains(t, err, "IdleTimeout")
+			require.NotErrorIs(t, err, mysql.ErrCommitUnknown)
+			require.Empty(t, s.Strings("SELECT n FROM t"))
+		})
+	}
+}

@@ -310,16 +310,18 @@ func (t txTest) secondName() {
 }
 
 func (t txTest) shutsOutFormerHolder() {
-	for i, locker := range t.lockers() {
-		name := fmt.Sprint(t.name, i)
-		paused := testlock.Acquire(t, locker, name).Token()
-		require.NoError(t, locker.Break(t.ctx(), name, paused))
-		require.NoError(t, t.pool.WithTxLock(t.ctx(), name, increment))
-		require.ErrorIs(t, t.pool.WithFence(t.ctx(), name, paused, increment), fencelock.ErrStale)
-		next := testlock.Cycle(t, t.lockers()[i], name)
-		require.NoError(t, t.pool.WithFence(t.ctx(), name, next, increment))
+	for _, wait := range waits {
+		for i, locker := range t.lockers() {
+			name := fmt.Sprint(t.name, i)
+			paused := testlock.Acquire(t, locker, name).Token()
+			require.NoError(t, locker.Break(t.ctx(), name, paused))
+			require.NoError(t, t.pool.WithTxLock(t.ctx(), name, increment, wait...))
+			require.ErrorIs(t, t.pool.WithFence(t.ctx(), name, paused, increment), fencelock.ErrStale)
+			next := testlock.Cycle(t, t.lockers()[i], name)
+			require.NoError(t, t.pool.WithFence(t.ctx(), name, next, increment))
+		}
 	}
-	t.requireCount(4)
+	t.requireCount(8)
 }
 
 // A lease ends during its holder's transaction, which commits while we wait for the fence. Our
