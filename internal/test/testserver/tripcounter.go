@@ -18,7 +18,7 @@ type TripCounter struct {
 // NewProxy starts a proxy to target (host:port) whose round trips n counts.
 func (n *TripCounter) NewProxy(tb testing.TB, target string) *Proxy {
 	tb.Helper()
-	return NewFilteringProxy(tb, target, readBuffered, n.newFilter)
+	return NewFilteringProxy(tb, target, ReadBuffered, n.newFilter)
 }
 
 func (n *TripCounter) newFilter(ProxyLink) Filter {
@@ -36,7 +36,8 @@ func (n *TripCounter) newFilter(ProxyLink) Filter {
 	}
 }
 
-func readBuffered(r *bufio.Reader) ([]byte, error) {
+// ReadBuffered reads the bytes that have arrived, for a [NewFilteringProxy] that knows no protocol.
+func ReadBuffered(r *bufio.Reader) ([]byte, error) {
 	if _, err := r.Peek(1); err != nil {
 		return nil, err
 	}
