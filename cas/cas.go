@@ -44,7 +44,7 @@ func New(s Store, opts ...fencelock.Option) (*Locker, error) {
 }
 
 func newDriver(s Store, set option.Set) lease.Driver {
-	d := &driver{records: records{store: s, localExpiry: set.Has(localExpiryKey)}}
+	d := &driver{store: s, localExpiry: set.Has(localExpiryKey)}
 	if w, ok := s.(Watcher); ok {
 		return wakingDriver{d, w}
 	}

@@ -33,7 +33,7 @@ type server struct {
 	seeded map[string]bool
 }
 
-func newServer() *server { return &server{mapStore: mapStore{records: map[string]cas.Snapshot{}}} }
+func newServer() *server { return &server{records: map[string]cas.Snapshot{}} }
 
 func (s *server) Get(ctx context.Context, key string) (cas.Snapshot, error) {
 	s.locked(func() {

@@ -65,8 +65,7 @@ func (d *driver) Queue(ctx context.Context, r lease.Request) (lease.Grant, error
 	}
 	results := make(chan result, 1)
 	onReply := func(grant lease.Grant, err error) {
-		var held *fencelock.HeldError
-		if errors.As(err, &held) { // we are still in the queue
+		if held, ok := errors.AsType[*fencelock.HeldError](err); ok { // we are still in the queue
 			r.HeldBy(held.Holder)
 			r.Refused(held.For)
 			return

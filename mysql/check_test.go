@@ -94,7 +94,7 @@ func TestCheckOfAServerOfItsOwn(t *testing.T) {
 	for style, create := range styles {
 		r := check(t, create, db)
 		r.RequireOnly(t)
-		for _, id := range strings.Fields("trial version session persistence read-only cluster pool tables rights triggers prune schemas failover") {
+		for id := range strings.FieldsSeq("trial version session persistence read-only cluster pool tables rights triggers prune schemas failover") {
 			r.Require(t, id, isOK)
 		}
 		assert.Equal(t, style != "lease", r.Levels()["pooler"] == isOK)

@@ -79,7 +79,7 @@ func (d *leases) page(ctx context.Context, after, end sqlkit.Key, keyPrefix stri
 		return eachRow(ctx, q, text, func(rows *sql.Rows) error {
 			var key, label string
 			var left, ttl int64
-			e := fencelock.Entry{Status: fencelock.Status{Held: true}}
+			e := fencelock.Entry{Held: true}
 			if scanErr := rows.Scan(&key, &label, &e.Token, &left, &ttl, &e.Holder, &e.Waiters); scanErr != nil {
 				return scanErr
 			}

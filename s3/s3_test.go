@@ -189,7 +189,7 @@ func TestCheckPassesWhileOthersChangeItsObject(t *testing.T) {
 func TestManyCheckAtOnce(t *testing.T) {
 	onEachServer(t, func(t *testing.T, b bucket) {
 		var running sync.WaitGroup
-		for _, name := range strings.Split("abcdefghijklmnopqrstuvwxyz", "") {
+		for name := range strings.SplitSeq("abcdefghijklmnopqrstuvwxyz", "") {
 			fence := b.fence(nil)
 			running.Go(func() { assert.NoError(t, fence.Admit(t.Context(), name, 1)) })
 		}

@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 }
 
 func configFor(server *testserver.Kube) *rest.Config {
-	return &rest.Config{Host: server.URL(), BearerToken: testserver.KubeAdmin, TLSClientConfig: rest.TLSClientConfig{CAFile: server.CAFile()}}
+	return &rest.Config{Host: server.URL(), BearerToken: testserver.KubeAdmin, CAFile: server.CAFile()}
 }
 
 // lease is what candidates compete for.

@@ -50,7 +50,7 @@ func operator(args []string, in io.Reader, out io.Writer) error {
 		return err
 	}
 	ctrl.SetLogger(logr.Discard())
-	config := &rest.Config{Host: host, BearerToken: testserver.KubeUser, TLSClientConfig: rest.TLSClientConfig{CAFile: caFile}}
+	config := &rest.Config{Host: host, BearerToken: testserver.KubeUser, CAFile: caFile}
 	mgr, lock, err := newManager(config, namespace, probeAddr)
 	if err != nil {
 		return err

@@ -79,8 +79,8 @@ func TestAScriptGetsEachNameBackFromJSON(t *testing.T) {
 func TestListMarksWhatIsShortenedSharedOrUnknown(t *testing.T) {
 	t.Parallel()
 	entries := func(yield func(fencelock.Entry, error) bool) {
-		_ = yield(fencelock.Entry{Name: "long", Shortened: true, Status: fencelock.Status{Held: true, Waiters: -1}}, nil) &&
-			yield(fencelock.Entry{Name: "b", Status: fencelock.Status{Held: true, Holder: "web", Shared: 2, For: time.Second, Waiters: 3}}, nil) &&
+		_ = yield(fencelock.Entry{Name: "long", Shortened: true, Held: true, Waiters: -1}, nil) &&
+			yield(fencelock.Entry{Name: "b", Held: true, Holder: "web", Shared: 2, For: time.Second, Waiters: 3}, nil) &&
 			yield(fencelock.Entry{}, io.ErrUnexpectedEOF)
 	}
 	var table, objects strings.Builder

@@ -34,13 +34,11 @@ func (l *Locker) holdForWorkLocked(s *lease) {
 	}
 	// One task stands for all the work, so that renewals and releases may still begin theirs.
 	l.work.ended = make(chan struct{})
-	l.tasks.Add(1)
-	go func() {
+	l.tasks.Go(func() {
 		<-l.work.ended
 		l.mu.Lock() // whoever has ended the last lease begins its own task before it unlocks
 		defer l.mu.Unlock()
-		l.tasks.Done()
-	}()
+	})
 }
 
 // endWorkLocked notes that s protects no more work, because it is released or really lost.

@@ -118,7 +118,7 @@ func (g *admitStep) readmit(ctx context.Context, run Runner, answer error) error
 	defer cancel()
 	tx := g.GuardedTx
 	tx.AdmitOnly, tx.fence.Strict = true, false
-	step := &readmitStep{admitStep: admitStep{GuardedTx: tx, claims: g.claims, turns: g.turns}, first: g.admissions}
+	step := &readmitStep{GuardedTx: tx, claims: g.claims, turns: g.turns, first: g.admissions}
 	err := run(limited, tx.guardedBy(step))
 	switch {
 	case err == nil && !step.overtaken:

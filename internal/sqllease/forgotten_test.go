@@ -15,7 +15,7 @@ func TestADriverRemembersALimitedNumberOfReleases(t *testing.T) {
 	request := func(i int) lease.Request { return lease.Request{Key: fmt.Sprint(i), Attempt: fmt.Sprint("attempt", i)} }
 	remembers := func(i int) bool {
 		r := request(i)
-		return d.hasReleased(Attempt{Request: lease.Request{Key: r.Key, Attempt: "next"}}, Row{Owner: r.Attempt, Left: time.Minute})
+		return d.hasReleased(Attempt{Key: r.Key, Attempt: "next"}, Row{Owner: r.Attempt, Left: time.Minute})
 	}
 	for i := range 5 * minRemembered {
 		d.NoteRelease(request(i))

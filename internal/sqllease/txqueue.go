@@ -2,8 +2,6 @@ package sqllease
 
 import (
 	"context"
-
-	"github.com/fencelock/fencelock/internal/lease"
 )
 
 // TxQueueID stands for all waiting calls of WithTxLock in the queue. Without a place there, they
@@ -14,7 +12,7 @@ const TxQueueID = "ffffffffffffffffffffffffffffffff"
 // QueueTx reports whether key, which is prefix + name, has a lease. If so, it puts [TxQueueID] into
 // the queue. Its statements commit by themselves, so a paused caller cannot block the renewals.
 func (d *Driver) QueueTx(ctx context.Context, key string) (leased bool, err error) {
-	a := Attempt{Request: lease.Request{Key: key, Attempt: TxQueueID}, QueueID: TxQueueID}
+	a := Attempt{Key: key, Attempt: TxQueueID, QueueID: TxQueueID}
 	row, err := d.read(ctx, a)
 	if err != nil || row.Standing(a.Attempt) != Held {
 		return false, err

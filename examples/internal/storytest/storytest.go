@@ -93,8 +93,7 @@ func Tell[Row any](t *testing.T, program string, args ...string) (rows []Row, st
 	var out, log bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &log
 	err := cmd.Run()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		status = exit.ExitCode()
 	} else {
 		require.NoError(t, err)

@@ -12,7 +12,7 @@ func TestAnAllowedViewHidesNoWrongBreak(t *testing.T) {
 		ends  = " | D sees: nobody"
 	)
 	p := pair{
-		world:  &world{t: t, Backend: Backend{Allowed: []Exception{AllowView("this test", `C sees: (A2|B),`)}}},
+		world:  &world{t: t, Allowed: []Exception{AllowView("this test", `C sees: (A2|B),`)}},
 		serial: []string{"C sees: nobody, C breaks that: nothing" + stays, "C sees: 1 sharing A2, C breaks that" + ends},
 	}
 	for story, allowed := range map[string]bool{
@@ -38,7 +38,7 @@ func TestABreakThatGivesUpHidesNoOtherFault(t *testing.T) {
 	endsLockOfC := Allow("this test", `A breaks \| B releases, C takes \| D sees: nobody`)
 	exceptions := []Exception{TokenOfPreviousGrant, BreakGivesUp, endsLockOfC}
 	p := pair{
-		world: &world{t: t, Backend: Backend{Allowed: exceptions}},
+		world: &world{t: t, Allowed: exceptions},
 		serial: []string{
 			byA + cHolds,
 			byC + "nobody, C breaks that: nothing" + stays,

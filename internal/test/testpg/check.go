@@ -131,7 +131,7 @@ func (open Open) fixesOfPersistenceLast(t *testing.T) {
 	requireIntact()
 	all := open.check(t, db.URL())
 	all.RequireOnly(t)
-	for _, id := range strings.Fields("trial version read-only persistence failover pool pooler schemas tables rights prune") {
+	for id := range strings.FieldsSeq("trial version read-only persistence failover pool pooler schemas tables rights prune") {
 		all.Require(t, id, ok)
 	}
 	require.Len(t, all, 11)

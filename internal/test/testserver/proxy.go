@@ -177,9 +177,7 @@ func (p *Proxy) listen() error {
 		return err
 	}
 	p.l = l
-	p.wg.Add(1)
-	go func() {
-		defer p.wg.Done()
+	p.wg.Go(func() {
 		for {
 			client, err := l.Accept()
 			if err != nil {
@@ -187,7 +185,7 @@ func (p *Proxy) listen() error {
 			}
 			p.connect(l, client)
 		}
-	}()
+	})
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -195,10 +196,8 @@ func (z *ZooKeeper) ready(dir string, modes ...string) error {
 		return fmt.Errorf("another server answers at %s", z.addr)
 	}
 	mode := z.mode(pollTime)
-	for _, m := range modes {
-		if mode == m {
-			return nil
-		}
+	if slices.Contains(modes, mode) {
+		return nil
 	}
 	return fmt.Errorf("the mode of the server is %q, want one of %q", mode, modes)
 }
