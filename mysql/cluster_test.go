@@ -83,7 +83,8 @@ func TestOnTwoNodesOfGalera(t *testing.T) {
 	t.Run("WithFence does not commit after a later holder", func(t *testing.T) {
 		require.NoError(t, mysql.WithFence(long(t), here, "n", 10, nothing))
 		err := mysql.WithFence(long(t), here, "n", 10, func(*sql.Tx) error {
-			eventually(t, func() bool { return len(second.Strings("SELECT 1 FROM fencelock_fences")) == 1 }, "the row arrives")
+			const admitted = "SELECT 1 FROM fencelock_fences WHERE claimed = 10"
+			eventually(t, func() bool { return len(second.Strings(admitted)) == 1 }, "the row arrives")
 			require.NoError(t, mysql.WithFence(long(t), there, "n", 20, nothing))
 			return nil
 		})

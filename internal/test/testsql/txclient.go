@@ -53,6 +53,7 @@ type Dialect struct {
 	Tables    []string // that WithTxLock writes to for every name
 	Sleep     string   // has a %d for the seconds
 	Postpone  string   // moves the end of all leases, as a clock does that is set back by an hour
+	Age       string   // makes all names look as if their last use had been weeks ago
 }
 
 // The dialects.
@@ -65,6 +66,7 @@ var (
 		Tables:    []string{"fencelock_locks", "fencelock_fences"},
 		Sleep:     "SELECT pg_sleep(%d)",
 		Postpone:  "UPDATE fencelock_locks SET expires_at = expires_at + interval '1 hour'",
+		Age:       "UPDATE fencelock_locks SET token = 1",
 	}
 	MySQL = Dialect{
 		Waiters:   "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE '%INSERT%fencelock_rows%' AND INFO NOT LIKE 'SELECT%'",
@@ -74,6 +76,7 @@ var (
 		Tables:    []string{"fencelock_locks", "fencelock_rows"},
 		Sleep:     "DO SLEEP(%d)",
 		Postpone:  "UPDATE fencelock_locks SET expires_at = expires_at + 3600000000",
+		Age:       "UPDATE fencelock_locks SET token = 1, expires_at = 1",
 	}
 )
 

@@ -3,7 +3,6 @@ package testsql
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"sync/atomic"
 	"time"
@@ -132,12 +131,11 @@ func (t txTest) obeysFullFence() {
 }
 
 func (t txTest) prunesUnusedFences() {
-	const week = 7 * 24 * time.Hour
 	old, admitted, recent := t.name+"old", t.name+"admitted", t.name+"recent"
 	require.NoError(t, t.pool.WithTxLocks(t.ctx(), []string{old, admitted}, nothing))
 	require.NoError(t, t.underTxLock(nothing))
 	require.NoError(t, t.pool.WithFence(t.ctx(), admitted, 5, nothing))
-	t.db.Exec(fmt.Sprint("UPDATE fencelock_locks SET token = token - ", 2*week.Microseconds()))
+	t.db.Exec(t.Age)
 	require.NoError(t, t.pool.WithTxLock(t.ctx(), recent, nothing))
 	const records = "SELECT name FROM fencelock_fences"
 	require.Len(t, t.db.Strings(records), 4)
