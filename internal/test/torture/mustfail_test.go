@@ -114,8 +114,8 @@ var noFloor = []edit{{"redis/tokens.lua", "if passed then", "if true then"}}
 
 // droppedError makes TxLock lose the error of the statement that issues the token.
 var droppedError = edit{
-	"mysql/txlock.go", "	if err != nil || token != 0 {\n		return token, err\n",
-	"	if err != nil || token != 0 {\n		return token, nil\n",
+	"mysql/txlock.go", "		return 0, err\n	}\n	if token != 0 {\n",
+	"		return 0, nil\n	}\n	if token != 0 {\n",
 }
 
 // droppedDeadlock makes TxLock look for the counter with an UPDATE first, so that callers with new names
