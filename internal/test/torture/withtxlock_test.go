@@ -85,7 +85,7 @@ func mysqlGuards(db *sql.DB) guards {
 	}
 }
 
-// mixedIncrementer takes WithTxLocks or leases at random. Half of its jobs lock a second name, which
+// mixedIncrementer takes WithTxLocks or leases at random. Many of its jobs lock a second name, which
 // sorts before or after that of their counter. Only a lease has a token.
 func (w *worker) mixedIncrementer(l sqlLocker) incrementer {
 	return func(ctx context.Context, name string, work func()) (n int64, token fencelock.Token, err error) {
@@ -95,8 +95,8 @@ func (w *worker) mixedIncrementer(l sqlLocker) incrementer {
 		}
 		write := func(tx counterTx) error { return tx.write(name, n) }
 		names := []string{name}
-		if w.IntN(2) == 0 {
-			names = append(names, mixedPrefix+w.anyName())
+		if second := mixedPrefix + w.anyName(); w.IntN(2) == 0 && second != name {
+			names = append(names, second)
 		}
 		if w.IntN(2) == 0 {
 			waits := [][]fencelock.Option{nil, {fencelock.Wait(0)}, {fencelock.Wait(w.TTL)}}
