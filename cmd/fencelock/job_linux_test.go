@@ -264,12 +264,21 @@ func TestALateRenewalOnlyPausesTheJob(t *testing.T) {
 	require.True(t, running(pid))
 }
 
+// awaitExpiry returns once the server has let the lock expire. The guard pauses a job sooner if it
+// has not heard of the last renewal, and such a job rightly continues with fencelock.
+func (p place) awaitExpiry() {
+	p.t.Helper()
+	testlock.Eventually(p.t, func() bool { return !p.status().Held }, "the lock expires")
+}
+
 func TestTheJobPausesAtExpiryWhileFencelockIsStopped(t *testing.T) {
 	t.Parallel()
-	c := somewhere(t).job(`echo $$; exec sleep 60`, "--ttl", shortTTL)
+	p := somewhere(t)
+	c := p.job(`echo $$; exec sleep 60`, "--ttl", shortTTL)
 	pid := number(t, c.line())
 	c.signal(syscall.SIGSTOP)
 	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
+	p.awaitExpiry()
 	c.signal(syscall.SIGCONT)
 	code, _, _ := c.wait()
 	require.Equal(t, exitLost, code)

@@ -312,12 +312,14 @@ const awaitGuard = `until grep -q "^SigIgn:.*[37bf][89a-f]....$" /proc/$PPID/sta
 // Ctrl-Z does not reach a program that has left its process group.
 func TestAProgramThatCtrlZMissesPausesAtExpiry(t *testing.T) {
 	t.Parallel()
-	c := somewhere(t).console("-i")
+	p := somewhere(t)
+	c := p.console("-i")
 	c.press("$RUN --ttl " + shortTTL + " -- setsid -w sh -c '" + awaitGuard +
 		"echo job pid\\ $$; exec sleep 60'\n")
 	pid := c.number("job pid ")
 	c.press(ctrlZ)
 	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")
+	p.awaitExpiry()
 	c.press("fg\n")
 	testlock.Eventually(t, func() bool { return !running(pid) }, "fencelock has stopped it")
 }
