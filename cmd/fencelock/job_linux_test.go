@@ -286,9 +286,10 @@ func TestTheJobPausesAtExpiryWhileFencelockIsStopped(t *testing.T) {
 
 func TestAJobInItsGracePausesAtExpiryWhileFencelockIsStopped(t *testing.T) {
 	t.Parallel()
-	c := somewhere(t).job(`trap 'echo told' TERM; echo $$; `+idle+`; `+idle,
-		"--ttl", shortTTL, "--max-hold", "2s", "--grace", "1h")
+	c := somewhere(t).job(`trap exit USR1; sh -c 'trap "echo told" TERM; echo $$; `+idle+`; `+idle+`' & wait`,
+		"--ttl", shortTTL, "--linger", "1ms", "--grace", "1h")
 	pid := number(t, c.line())
+	c.signal(syscall.SIGUSR1)
 	require.Equal(t, "told", c.line())
 	c.signal(syscall.SIGSTOP)
 	testlock.Eventually(t, func() bool { return stopped(pid) }, "the guard has paused it")

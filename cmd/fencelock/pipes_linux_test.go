@@ -23,10 +23,18 @@ const (
 	logCommand    = `cat >/dev/null`
 )
 
-// backupJob runs a script of bash, and waits until its uploader reads. $DUMP writes rows forever,
-// and its progress to descriptor 4. $UPLOAD says "committed" when its input ends. It sees that at
-// once, because the dump is too slow to fill the pipe.
+// backupJob is startBackup, and waits until the uploader reads.
 func backupJob(t *testing.T, script string, options ...string) *command {
+	t.Helper()
+	c := startBackup(t, script, options...)
+	require.Equal(t, "ready", c.line())
+	return c
+}
+
+// startBackup runs a script of bash. $DUMP writes rows forever, and its progress to descriptor 4.
+// $UPLOAD says "ready" when it reads, and "committed" when its input ends. It sees that at once,
+// because the dump is too slow to fill the pipe.
+func startBackup(t *testing.T, script string, options ...string) *command {
 	t.Helper()
 	bash := testserver.Binary(t, "install bash", "bash")
 	perl := testserver.Binary(t, "install perl", "perl")
@@ -35,9 +43,7 @@ func backupJob(t *testing.T, script string, options ...string) *command {
 		`DUMP=exec `+perl+` -e '$| = 1; $SIG{TERM} = sub { exit } if $ENV{TRAP};
 			for (;;) { print "row\n"; warn "progress\n"; select undef, undef, undef, 0.01 }' 2>&4`,
 		`UPLOAD=read line; echo ready >&3; while read line; do :; done; echo committed >&3`)
-	c := p.job(`exec `+bash+` -c "$SCRIPT" 4>/dev/null`, options...)
-	require.Equal(t, "ready", c.line())
-	return c
+	return p.job(`exec `+bash+` -c "$SCRIPT" 4>/dev/null`, options...)
 }
 
 // The dump never ends, so each commit would be one of half a dump.
@@ -158,17 +164,24 @@ func TestNoReaderSeesItsWriterEndWhenTheWholeJobIsStopped(t *testing.T) {
 	const script = `trap exit USR1; mkfifo "$FIFO"; (echo; exec sleep 60) >"$FIFO" &
 		for i in {1..100}; do sleep 60 >/dev/null & done
 		sh -c "$UPLOAD" <"$FIFO" & wait`
-	for name, stop := range map[string]func(*command){
-		"by --linger":   func(c *command) { c.signal(unix.SIGUSR1) },
-		"by --max-hold": func(*command) {},
-		"by KILL":       func(c *command) { c.signal(unix.SIGKILL) },
-	} {
+	for name, s := range map[string]unix.Signal{"by --linger": unix.SIGUSR1, "by KILL": unix.SIGKILL} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := backupJob(t, script, "--linger", "500ms", "--max-hold", "3s", "--grace", "100ms")
-			stop(c)
+			c := backupJob(t, script, "--linger", "500ms", "--grace", "100ms")
+			c.signal(s)
 			_, stdout, _ := c.wait()
 			require.Empty(t, stdout)
 		})
 	}
+	t.Run("by --max-hold", func(t *testing.T) {
+		t.Parallel()
+		var stdout string
+		// The time can be over while the script still starts processes. Nobody may commit then either.
+		for hold := 100 * time.Millisecond; stdout == "" && hold < patience; hold *= 2 {
+			var code int
+			code, stdout, _ = startBackup(t, script, "--max-hold", hold.String(), "--grace", "100ms").wait()
+			require.Equal(t, exitMaxHold, code)
+		}
+		require.Equal(t, "ready\n", stdout)
+	})
 }

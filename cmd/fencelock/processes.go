@@ -19,6 +19,7 @@ type process struct {
 	ignoresHUP, handlesTERM     bool
 	detached                    bool // from this process, as by setsid or nohup
 	stopped, zombie             bool
+	interruptible               bool // a signal takes effect as soon as the process gets a CPU
 }
 
 // isOrphan reports whether q is our child. Apart from the program, the guard has only adopted ones.
@@ -48,16 +49,35 @@ func send(pids []int, s syscall.Signal) (reached bool) {
 	return reached
 }
 
+const (
+	// hangWait is how long freeze waits for a process that hangs inside the kernel, and so cannot stop.
+	hangWait = 200 * time.Millisecond
+
+	// freezeLimit is how long it waits for the others, which may get no CPU on a busy machine.
+	freezeLimit = 5 * time.Second
+)
+
 // freeze stops all processes, and returns their pids. If we signalled running processes one by one,
 // the reader of a pipe could take the death of its writer for the end of its input, and commit half
-// a dump. A process that hangs inside the kernel does not stop, so the wait has a bound.
+// a dump.
+//
+// The table is no snapshot: a process can start a child and stop while we read. So the table is
+// complete only if the read before it has already found nobody to wait for.
 func freeze(all func() []process) []int {
-	for end := time.Now().Add(200 * time.Millisecond); ; time.Sleep(time.Millisecond) {
+	settled := false
+	for began := time.Now(); ; time.Sleep(time.Millisecond) {
+		waited := time.Since(began) // before the read, so that a slow first read is never the last
 		table := all()
-		running := slices.DeleteFunc(slices.Clone(table), func(q process) bool { return q.stopped })
-		if !send(pids(running), syscall.SIGSTOP) || time.Now().After(end) {
+		pending := false
+		for _, q := range table {
+			if !q.stopped && !q.zombie && syscall.Kill(q.pid, syscall.SIGSTOP) == nil {
+				pending = pending || q.interruptible || waited < hangWait
+			}
+		}
+		if settled && !pending || waited > freezeLimit {
 			return pids(table)
 		}
+		settled = !pending
 	}
 }
 

@@ -115,9 +115,10 @@ func parseStat(text string) (_ process, ok bool) {
 	}
 	return process{
 		pid: number(1), name: name, parent: number(parent), group: number(group), session: number(session),
-		ignoresHUP:  number(sigignore)&(1<<(unix.SIGHUP-1)) != 0,
-		handlesTERM: number(sigcatch)&(1<<(unix.SIGTERM-1)) != 0,
-		stopped:     strings.EqualFold(fields[state-1], "T"),
-		zombie:      fields[state-1] == "Z" && number(threads) <= 1, // the state is the main thread's
+		ignoresHUP:    number(sigignore)&(1<<(unix.SIGHUP-1)) != 0,
+		handlesTERM:   number(sigcatch)&(1<<(unix.SIGTERM-1)) != 0,
+		interruptible: fields[state-1] == "R" || fields[state-1] == "S",
+		stopped:       strings.EqualFold(fields[state-1], "T"),
+		zombie:        fields[state-1] == "Z" && number(threads) <= 1, // the state is the main thread's
 	}, true
 }
