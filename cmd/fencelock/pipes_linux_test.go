@@ -176,7 +176,7 @@ func TestNoReaderSeesItsWriterEndWhenTheWholeJobIsStopped(t *testing.T) {
 	t.Run("by --max-hold", func(t *testing.T) {
 		t.Parallel()
 		var stdout string
-		// The time can be over while the script still starts processes. Nobody may commit then either.
+		// The time can be over while the script still starts processes. No reader may commit then.
 		for hold := 100 * time.Millisecond; stdout == "" && hold < patience; hold *= 2 {
 			var code int
 			code, stdout, _ = startBackup(t, script, "--max-hold", hold.String(), "--grace", "100ms").wait()

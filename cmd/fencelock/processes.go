@@ -50,7 +50,8 @@ func send(pids []int, s syscall.Signal) (reached bool) {
 }
 
 const (
-	// hangWait is how long freeze waits for a process that hangs inside the kernel, and so cannot stop.
+	// hangWait is how long freeze waits for a process that is not interruptible, such as one in
+	// disk sleep or vfork, or whose state we cannot see.
 	hangWait = 200 * time.Millisecond
 
 	// freezeLimit is how long it waits for the others, which may get no CPU on a busy machine.
@@ -61,8 +62,9 @@ const (
 // the reader of a pipe could take the death of its writer for the end of its input, and commit half
 // a dump.
 //
-// The table is no snapshot: a process can start a child and stop while we read. So the table is
-// complete only if the read before it has already found nobody to wait for.
+// The table is no snapshot: a process can start a child and stop while we read. So freeze
+// returns only after two reads in a row have found no process to wait for. It gives up with the
+// first read that begins after freezeLimit.
 func freeze(all func() []process) []int {
 	settled := false
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {

@@ -534,3 +534,12 @@ func TestAProcessRunsUntilItsLastThreadHasEnded(t *testing.T) {
 		require.Equal(t, zombie, q.zombie, "%d threads", threads)
 	}
 }
+
+func TestOnlyARunningOrSleepingProcessIsInterruptible(t *testing.T) {
+	t.Parallel()
+	for state, want := range map[string]bool{"R": true, "S": true, "D": false, "T": false, "Z": false} {
+		q, ok := parseStat("7 (a) " + state + strings.Repeat(" 0", 31) + "\n")
+		require.True(t, ok)
+		require.Equal(t, want, q.interruptible, state)
+	}
+}
