@@ -62,9 +62,9 @@ const (
 // the reader of a pipe could take the death of its writer for the end of its input, and commit half
 // a dump.
 //
-// The table is no snapshot: a process can start a child and stop while we read. So freeze
-// returns only after two reads in a row have found no process to wait for. It gives up with the
-// first read that begins after freezeLimit.
+// The table is no snapshot: a process can start a child and stop while we read. So freeze reads
+// until two reads in a row have found no process to wait for. A read that begins after freezeLimit
+// is the last, even if some processes still run.
 func freeze(all func() []process) []int {
 	settled := false
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
