@@ -43,13 +43,13 @@ func (o order) span(from, to int) iter.Seq[int] {
 	}
 }
 
-// batch yields the slots that a round of polling checks. Successive rounds cycle through the slots
-// with the indexes in [from, n).
-func (o order) batch(from, round int) iter.Seq[int] {
+// batch yields the size slots that a round of polling checks. Successive rounds cycle through the
+// slots with the indexes in [from, n).
+func (o order) batch(from, size, round int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		n := o.n - from
-		for i := range min(checks, n) {
-			if !yield(o.at(from + (round*checks+i)%n)) {
+		for i := range min(size, n) {
+			if !yield(o.at(from + (round*size+i)%n)) {
 				return
 			}
 		}

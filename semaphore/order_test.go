@@ -23,11 +23,11 @@ func TestRoundsOfPollingCycleThroughTheOtherSlots(t *testing.T) {
 		o := newOrder(n)
 		var polled []int
 		for round := range n - 1 {
-			polled = slices.AppendSeq(polled, o.batch(1, round))
+			polled = slices.AppendSeq(polled, o.batch(1, checks, round))
 		}
 		require.ElementsMatch(t, slices.Repeat(slices.Collect(o.span(1, n)), min(checks, n-1)), polled)
 	}
-	require.Empty(t, slices.Collect(newOrder(1).batch(1, 0)))
+	require.Empty(t, slices.Collect(newOrder(1).batch(1, checks, 0)))
 }
 
 func TestAnOrderDoesNotOverflow(t *testing.T) {

@@ -30,7 +30,8 @@ const (
 	minPause    = time.Millisecond
 	maxPause    = 100 * time.Millisecond
 	patrolPause = time.Second // of a waiter that does not rely on the holder of the search lock
-	checks      = 3           // how many other slots are checked after each pause
+	checks      = 3           // how many other slots are checked after each pause, at least
+	maxRounds   = 15          // after so many pauses, all slots have been checked
 
 	slotsPerExtraTry = 10 // a new caller tries one more slot for so many
 	maxExtraTries    = 16
@@ -123,8 +124,9 @@ func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) 
 // poll checks the slots for which w does not queue, a few after each pause, until it gets one.
 func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
+	size := max(checks, w.n/maxRounds+1)
 	for round := 0; pauses.Sleep(ctx) == nil; round++ {
-		if lock, err := w.try(ctx, w.order.batch(1, round)); !errors.Is(err, fencelock.ErrHeld) {
+		if lock, err := w.try(ctx, w.order.batch(1, size, round)); !errors.Is(err, fencelock.ErrHeld) {
 			return lock, err
 		}
 	}
@@ -140,7 +142,7 @@ func (w *waiter) patrol(ctx context.Context) (fencelock.Lock, error) {
 		if patrol, _ := w.patrols.LoadOrStore(w.name, w); patrol != w {
 			continue
 		}
-		if lock, err := w.try(ctx, w.order.batch(0, round)); err == nil {
+		if lock, err := w.try(ctx, w.order.batch(0, checks, round)); err == nil {
 			return lock, nil
 		}
 	}
