@@ -64,3 +64,33 @@ func TestPruneDoesNotWaitForAnOpenTransaction(t *testing.T) {
 		})
 	}
 }
+
+// A service has moved its locks to another backend, so its counters are old while its fences are in
+// use. Until the first job of a name commits, its record looks as if it had admitted no token.
+func TestPruneDoesNotWaitForARunningFence(t *testing.T) {
+	t.Parallel()
+	for name, earlierJobs := range map[string]int{"first job": 0, "later job": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := database(t)
+			db := dial(t, s.DSN())
+			for _, known := range []string{"moved", "unused"} {
+				require.NoError(t, mysql.WithTxLock(long(t), db, known, nothing))
+			}
+			s.Exec("UPDATE fencelock_locks SET token = 1, expires_at = 1")
+			for range earlierJobs {
+				require.NoError(t, mysql.WithFence(long(t), db, "moved", 1, nothing))
+			}
+			holder := beginToLock(t, db)
+			require.NoError(t, admitIn(long(t), holder, "moved", 2))
+
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			defer cancel()
+			n, err := mysql.Prune(ctx, dial(t, s.DSN(), asPruner(t, s)))
+			require.NoError(t, err)
+			require.EqualValues(t, 2, n)
+			require.NoError(t, holder.Commit())
+			require.Equal(t, []string{"2"}, s.Strings("SELECT claimed FROM fencelock_fences"))
+		})
+	}
+}
