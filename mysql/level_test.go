@@ -136,3 +136,35 @@ func TestTheLevelAppliesToOneTransaction(t *testing.T) {
 		require.NoError(t, inTx(long(t), db, seesCommits(false)))
 	}
 }
+
+// MySQL does not understand the name of a level in such a character set.
+func TestTheLevelAppliesOnAConnectionInUTF16(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	s.Exec("CREATE TABLE t (n INT) ENGINE = InnoDB SELECT 0 AS n")
+	db := dial(t, s.DSN(), params("character_set_connection=utf16"))
+	for level, want := range map[sql.IsolationLevel][2]bool{ // a dirty read, and a later commit
+		sql.LevelReadUncommitted: {true, true},
+		sql.LevelReadCommitted:   {false, true},
+		sql.LevelRepeatableRead:  {false, false},
+	} {
+		require.NoError(t, mysql.WithTxLock(long(t), db, "x", func(tx *sql.Tx) error {
+			read := func() (n int) {
+				require.NoError(t, tx.QueryRow("SELECT n FROM t").Scan(&n))
+				return n
+			}
+			before, writer := read(), begin(t, db)
+			require.NoError(t, errorOf(writer.Exec("UPDATE t SET n = n + 1")))
+			dirty := read()
+			require.NoError(t, writer.Commit())
+			require.Equal(t, want, [2]bool{dirty > before, read() > before}, level)
+			return nil
+		}, mysql.Isolation(level)))
+	}
+	require.NoError(t, mysql.WithFence(long(t), db, "y", 1, func(tx *sql.Tx) error {
+		require.NoError(t, tx.QueryRow("SELECT n FROM t").Scan(new(int)))
+		_, err := s.Try("SELECT n FROM t FOR UPDATE NOWAIT")
+		require.Error(t, err, "under SERIALIZABLE, a read locks its rows")
+		return nil
+	}, mysql.Isolation(sql.LevelSerializable)))
+}

@@ -136,6 +136,22 @@ func TestTheLimitsOfAWaitReachNeitherTheFunctionNorThePool(t *testing.T) {
 	}
 }
 
+// After SET STATEMENT, MariaDB takes 50, the built-in default, for the word DEFAULT.
+func TestThePoolKeepsATimeoutOf50BesideAnotherGlobalOne(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartMySQL(t, "--innodb-lock-wait-timeout=7")
+	migrate(t, s)
+	db := dial(t, s.DSN(), params("innodb_lock_wait_timeout=50"))
+	db.SetMaxOpenConns(1)
+	db.SetConnMaxIdleTime(0)
+	for _, wait := range []time.Duration{time.Hour, time.Hour, 0} { // the first meets a new server
+		require.NoError(t, mysql.WithTxLock(long(t), db, "x", nothing, fencelock.Wait(wait)))
+		var timeout int
+		require.NoError(t, db.QueryRow("SELECT @@innodb_lock_wait_timeout").Scan(&timeout))
+		require.Equal(t, 50, timeout)
+	}
+}
+
 func TestTheLevelReachesTheFunctionButNotThePool(t *testing.T) {
 	t.Parallel()
 	s := database(t)
