@@ -20,12 +20,12 @@ func isShared(ctx context.Context, claims claim.List) bool {
 	return slices.ContainsFunc(claims, func(c claim.Claim) bool { return option.IsShared(ctx, c.Name) })
 }
 
-// runShared runs tx, but calls the function in a second transaction if the first one has raised a
-// fence.
+// runShared runs tx, but calls the function in a second transaction if the first one has raised
+// the fence of a shared name.
 func (g *admitStep) runShared(ctx context.Context, tx GuardedTx, run Runner) error {
 	first, skipped := tx, false
 	first.skipsCall = func() bool {
-		skipped = g.hasRaised()
+		skipped = g.hasRaisedShared(ctx)
 		return skipped
 	}
 	switch err := run(ctx, first.guardedBy(g)); {
@@ -37,10 +37,13 @@ func (g *admitStep) runShared(ctx context.Context, tx GuardedTx, run Runner) err
 	return run(ctx, tx.guardedBy(g))
 }
 
-// hasRaised reports whether the row of a name lacked our token.
-func (g *admitStep) hasRaised() bool {
-	return slices.ContainsFunc(g.admissions, func(a admission) bool {
-		_, version := a.row()
-		return version != ownToken
-	})
+// hasRaisedShared reports whether the row of a shared name lacked our token. The token of any other
+// name is new in each job, and nobody on another pool has it.
+func (g *admitStep) hasRaisedShared(ctx context.Context) bool {
+	for i, a := range g.admissions {
+		if _, version := a.row(); version != ownToken && option.IsShared(ctx, g.claims[i].Name) {
+			return true
+		}
+	}
+	return false
 }

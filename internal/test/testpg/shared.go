@@ -116,6 +116,23 @@ func (x txLocks) readersOnThreePools(t *testing.T) {
 	}
 }
 
+// The job has a shared lock on a catalog, and an exclusive one on an item, whose token is always new.
+func (x txLocks) anExclusiveNameIsNotCommittedFirst(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t)
+	pool := x.Open(t, db.URL(), 2)
+	for token := range fencelock.Token(3) {
+		var committed []string
+		require.NoError(t, asReader(t, "catalog", func(ctx context.Context) error {
+			return pool.WithFences(ctx, []string{"catalog", "item"}, []fencelock.Token{7, token + 1}, func(testsql.ClientTx) error {
+				committed = db.Strings("SELECT claimed::text FROM fencelock_fences WHERE name LIKE '%item'")
+				return nil
+			})
+		}))
+		require.Equal(t, []string{fmt.Sprint(max(token, 1))}, committed)
+	}
+}
+
 // Whichever request fails, the call does not mislead the reader.
 func (c Client) eachRequestOfAReaderFails(t *testing.T, db *testserver.Postgres) {
 	r := newRelay(t, db.Addr())

@@ -44,6 +44,7 @@ func RunWithTxLock(t *testing.T, hooks testsql.TxLocks, pooler string) {
 	t.Run("PruneNamesTheGrantThatItLacks", x.pruneNamesItsGrant)
 	t.Run("PruneKeepsARecordThatIsBeingAdmitted", x.pruneSkipsAnAdmission)
 	t.Run("ReadersOnThreePoolsKeepTheirError", x.readersOnThreePools)
+	t.Run("AnExclusiveNameIsNotCommittedFirst", x.anExclusiveNameIsNotCommittedFirst)
 	t.Run("WorksBehindPgBouncer", x.behindPgBouncer)
 	if !testing.Short() {
 		t.Run("WorksBehindPgpool", x.behindPgpool)
