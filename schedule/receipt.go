@@ -91,8 +91,9 @@ func (r *runner) findReceipt(ctx context.Context, s slot) (bool, error) {
 }
 
 // mayJoin reports whether a replica that has started after s was due may still claim it. A free
-// claim does not prove that nobody has run s, because the server may have come back empty. It has
-// not if it still has the previous receipt afterwards.
+// claim does not prove that nobody has run s, because the server may have lost the claim. The
+// previous receipt rules out a server that has come back empty. It does not rule out one that has
+// returned to a snapshot from before the claim, and s can then run twice.
 //
 // mayJoin only reads. If it tried the receipt, a replica that starts at the same moment would find
 // it held.

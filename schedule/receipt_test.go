@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/mem"
 	"github.com/fencelock/fencelock/schedule"
 	"github.com/fencelock/fencelock/semaphore"
@@ -256,6 +257,33 @@ func TestReceiptsCostADistantReplicaWithALongJobNoSlot(t *testing.T) {
 		untilCancelled := func(ctx context.Context) error { <-ctx.Done(); return nil }
 		f.everyUntil(f.distant(margin*2/3), 4, 30*second, untilCancelled)
 		require.Equal(t, []int{1, 2, 3, 4}, f.ran)
+	})
+}
+
+// inSession is a wrapper that makes l look like the Locker of ZooKeeper to package schedule.
+func inSession(l fencelock.Locker) rewriting {
+	return adding(l, func(s *option.Set) {
+		if probe := s.Probe; probe != nil {
+			s.Probe = func(found option.Set) { found.Fix(option.TTL); probe(found) }
+		}
+	})
+}
+
+func TestLocksOfASessionLeaveNoReceiptAndMissNone(t *testing.T) {
+	logged := captureLevel(t, slog.LevelWarn)
+	inFleet(t, minute, func(f *fleet) {
+		f.everyUntil(inSession(f.replica()), 2, 30*second, nil)
+		require.Equal(t, []int{1, 2}, f.ran)
+		require.Empty(t, f.server.Held(), "Close would wait for a receipt")
+	})
+	require.Empty(t, takeLog(logged))
+}
+
+func TestAWrapperWithoutStatusFreesTheReceiptThatItHasTried(t *testing.T) {
+	captureLevel(t, slog.LevelWarn)
+	inFleet(t, minute, func(f *fleet) {
+		f.everyUntil(struct{ fencelock.Locker }{f.replica()}, 1, 30*second, nil)
+		require.Len(t, f.server.Held(), 1, "only the receipt of this run")
 	})
 }
 
