@@ -17,6 +17,12 @@ import (
 // After a lock was lost, this process can get the same key again before the first caller has
 // unlocked it. Unlock cannot tell its callers apart, so it releases the oldest lock. The newest
 // one then stays held until all callers have unlocked.
+//
+// Clients choose the names of the locks, so pass a Locker with a Prefix of its own, with which no
+// other Locker's prefix begins. Otherwise a client can take any lock of your service. Stop all
+// instances before you change a Prefix, and allow the new one in Redis's ACL.
+//
+// Close releases the locks of Acquire at once, so stop the HTTP server before you close the Locker.
 type fiberLocker struct {
 	locker fencelock.Locker
 

@@ -24,7 +24,11 @@ type oldLocker func(ctx context.Context, name string) (oldLock, error)
 // withBoth is the code of the first roll-out. It calls work at most once, while it holds the old
 // lock and the new one. If locker used the key of the old lock, the call would wait for itself.
 //
-// name must be the whole key of the old lock, or the call does not exclude the old instances.
+// name must be the whole key of the old lock, or the call does not exclude the old instances. For
+// the key "locks:report", give locker a prefix such as "locks:fencelock/".
+//
+// When no old instance is left, roll out code that takes only the new lock, with the same prefix
+// and name.
 //
 // The old lock can expire during the wait for the new one, so withBoth extends it after that wait.
 // If that fails, it releases both locks and starts again.
