@@ -1,7 +1,10 @@
 package mysql_test
 
 import (
+	"database/sql"
+	"sync"
 	"testing"
+	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
@@ -65,4 +68,33 @@ func TestExamples(t *testing.T) {
 	db.Exec("ALTER TABLE fencelock_locks ADD CONSTRAINT refuse_all CHECK (name = '')")
 	assert.Contains(t, testlock.Logged(ExampleOpenLease), "refuse_all")
 	assert.Contains(t, testlock.Logged(ExampleNewLease), "refuse_all")
+}
+
+// A checkout takes the last mug in one statement, without the lock, and commits while we wait.
+func TestTheExampleOfWithTxLockDoesNotSellWhatACheckoutHasTaken(t *testing.T) {
+	db := database(t)
+	t.Setenv("MYSQL_DSN", db.DSN())
+	db.Exec("CREATE TABLE stock (item varchar(9) PRIMARY KEY, units int)")
+	db.Exec("INSERT INTO stock VALUES ('mug', 1)")
+	pool, err := sql.Open("mysql", db.DSN())
+	require.NoError(t, err)
+	defer pool.Close()
+	checkout, err := pool.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	_, err = checkout.Exec("UPDATE stock SET units = units - 1 WHERE units > 0")
+	require.NoError(t, err)
+
+	var commit sync.WaitGroup
+	defer commit.Wait()
+	commit.Go(func() {
+		const waiters = `SELECT id FROM information_schema.processlist
+			WHERE db = DATABASE() AND id <> CONNECTION_ID()
+			AND info LIKE '% stock %' AND info LIKE '%UPDATE%'`
+		assert.Eventually(t, func() bool {
+			rows, _ := db.Try(waiters)
+			return len(rows) > 0
+		}, time.Minute, 10*time.Millisecond)
+		assert.NoError(t, checkout.Commit())
+	})
+	require.Equal(t, "sold out\n", testlock.Printed(t, ExampleWithTxLock))
 }

@@ -1,7 +1,9 @@
 package pg_test
 
 import (
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -57,4 +59,31 @@ func TestExamples(t *testing.T) {
 	db.Exec("ALTER TABLE fencelock_locks ADD CONSTRAINT refuse_all CHECK (name = '')")
 	assert.Contains(t, testlock.Logged(ExampleOpenLease), "refuse_all")
 	assert.Contains(t, testlock.Logged(ExampleNewLease), "refuse_all")
+}
+
+// A checkout takes the last mug in one statement, without the lock, and commits while we wait.
+func TestTheExampleOfWithTxLockDoesNotSellWhatACheckoutHasTaken(t *testing.T) {
+	db := database(t)
+	t.Setenv("DATABASE_URL", db.URL())
+	db.Exec("CREATE TABLE stock (item varchar(9) PRIMARY KEY, units int)")
+	db.Exec("INSERT INTO stock VALUES ('mug', 1)")
+	db.Exec("GRANT ALL ON stock TO PUBLIC")
+	checkout, err := connect(t, db.URL()).Begin(t.Context())
+	require.NoError(t, err)
+	defer checkout.Rollback(t.Context())
+	_, err = checkout.Exec(t.Context(), "UPDATE stock SET units = units - 1 WHERE units > 0")
+	require.NoError(t, err)
+
+	var commit sync.WaitGroup
+	defer commit.Wait()
+	commit.Go(func() {
+		const waiters = `SELECT pid FROM pg_stat_activity
+			WHERE datname = current_database() AND wait_event_type = 'Lock'`
+		assert.Eventually(t, func() bool {
+			rows, _ := db.Try(waiters)
+			return len(rows) > 0
+		}, time.Minute, 10*time.Millisecond)
+		assert.NoError(t, checkout.Commit(t.Context()))
+	})
+	require.Equal(t, "sold out\n", testlock.Printed(t, ExampleWithTxLock))
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -23,7 +24,7 @@ import (
 
 var firstBilledDay = time.Date(2027, time.January, 30, 0, 0, 0, 0, time.UTC)
 
-// billingDatabase has one account, whose debt is the number of fees that it has paid.
+// billingDatabase has one account, whose fee is 1.
 func billingDatabase(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 	db := testserver.SharedPostgres(t).NewDatabase(t)
 	pool, err := pgxpool.New(t.Context(), db.URL())
@@ -31,9 +32,10 @@ func billingDatabase(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 	t.Cleanup(pool.Close)
 	require.NoError(t, pg.Migrate(t.Context(), pool))
 	_, err = pool.Exec(t.Context(), `
-		CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint NOT NULL, fee bigint NOT NULL);
+		CREATE TABLE accounts (id bigint PRIMARY KEY, fee bigint NOT NULL);
+		CREATE TABLE fees (account bigint NOT NULL, day date NOT NULL, amount bigint NOT NULL);
 		CREATE TABLE billed_days (day date PRIMARY KEY);
-		INSERT INTO accounts VALUES (1, 0, 1)`)
+		INSERT INTO accounts VALUES (1, 1)`)
 	require.NoError(t, err)
 	return db, pool
 }
@@ -42,7 +44,7 @@ func billingDatabase(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 func billedDays(t *testing.T, pool *pgxpool.Pool) int {
 	var days, span, fees int
 	require.NoError(t, pool.QueryRow(t.Context(), `
-		SELECT count(*), coalesce(max(day) - $1::date + 1, 0), (SELECT -balance FROM accounts)
+		SELECT count(*), coalesce(max(day) - $1::date + 1, 0), (SELECT count(*) FROM fees)
 		FROM billed_days`, firstBilledDay).Scan(&days, &span, &fees))
 	require.Equal(t, span, days, "a day is missing")
 	require.Equal(t, days, fees)
@@ -62,20 +64,36 @@ func TestTheExampleBillsEachDayOnceIfASlotIsRepeated(t *testing.T) {
 	require.Equal(t, 10, billedDays(t, pool))
 }
 
+// Billing runs between the read and the write of a job that locks one account, as a transfer does.
+func TestAJobOnOneAccountUndoesNoFeeOfTheExample(t *testing.T) {
+	db, pool := billingDatabase(t)
+	db.Exec("ALTER TABLE accounts ADD balance bigint NOT NULL DEFAULT 100")
+	ctx, b := t.Context(), billing{pool: pool, firstDay: firstBilledDay}
+	require.NoError(t, pg.WithTxLock(ctx, pool, "accounts/1", func(tx pgx.Tx) error {
+		var balance int64
+		require.NoError(t, tx.QueryRow(ctx, "SELECT balance FROM accounts").Scan(&balance))
+		require.NoError(t, b.catchUp(ctx, firstBilledDay, 1))
+		_, err := tx.Exec(ctx, "UPDATE accounts SET balance = $1", balance+10)
+		return err
+	}))
+	const funds = "SELECT balance - (SELECT coalesce(sum(amount), 0)::int FROM fees) FROM accounts"
+	require.Equal(t, []string{"109"}, db.Strings(funds))
+}
+
 // billingDay is how long a day lasts for a biller.
 const billingDay = 3 * second
 
 // beforeCommit is a tracer that announces each fee, and then keeps its transaction open for a while.
 type beforeCommit struct{ out io.Writer }
 
-func (beforeCommit) TraceQueryStart(
-	ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData,
+func (b beforeCommit) TraceQueryStart(
+	ctx context.Context, _ *pgx.Conn, start pgx.TraceQueryStartData,
 ) context.Context {
-	return ctx
+	return context.WithValue(ctx, b, strings.HasPrefix(start.SQL, "INSERT INTO fees"))
 }
 
-func (b beforeCommit) TraceQueryEnd(_ context.Context, _ *pgx.Conn, end pgx.TraceQueryEndData) {
-	if end.CommandTag.Update() {
+func (b beforeCommit) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, end pgx.TraceQueryEndData) {
+	if charges, _ := ctx.Value(b).(bool); charges && end.Err == nil {
 		_, _ = fmt.Fprintln(b.out, "charged") // if this fails, the test waits in vain
 		time.Sleep(200 * time.Millisecond)
 	}

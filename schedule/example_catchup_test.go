@@ -14,29 +14,50 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/pg"
 	"github.com/fencelock/fencelock/schedule"
+	"github.com/fencelock/fencelock/sqldial"
 )
 
 // A job that must not be lost runs each minute, and does every day that its table lacks. It stores
 // the day in the transaction of the work, so each day applies exactly once. It needs the tables of
 // pg.Migrate, and these:
 //
-//	CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint NOT NULL, fee bigint NOT NULL);
+//	CREATE TABLE accounts (id bigint PRIMARY KEY, fee bigint NOT NULL);
+//	CREATE TABLE fees (account bigint NOT NULL, day date NOT NULL, amount bigint NOT NULL);
 //	CREATE TABLE billed_days (day date PRIMARY KEY);
+//
+// Billing only adds rows, because a job that locks one account could overwrite an UPDATE of all
+// balances; see docs/sql.md#bulk-updates. The price is that no balance includes the fees. Subtract
+// their sum when you read it, or settle them under each account's lock.
+//
+// On MySQL, pass mysql.Isolation(sql.LevelReadCommitted), and give fees no foreign key. Otherwise
+// the INSERT locks the accounts, and can deadlock with a transfer.
 func ExampleEvery_catchUp() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	config, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	config.ConnConfig.DialFunc = sqldial.Dialer{}.DialContext // gives up on a vanished host
+	config.ConnConfig.ConnectTimeout = 8 * time.Second
+	config.MaxConns = 8
+	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		log.Print(err)
 		return
 	}
 	defer pool.Close()
-	locker, err := pg.OpenLease(pool.Config())
+	locker, err := pg.OpenLease(pool.Config(), fencelock.TTL(45*time.Second))
 	if err != nil {
 		log.Print(err)
 		return
 	}
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing) // what it cannot clean up expires
+	}()
 
 	b := billing{pool: pool, firstDay: time.Date(2027, time.January, 1, 0, 0, 0, 0, time.UTC)}
 	_ = schedule.Every(ctx, locker, "billing", time.Minute, b.catchUp) // it logs its error
@@ -74,6 +95,6 @@ func bill(ctx context.Context, tx pgx.Tx, day time.Time) error {
 	if err != nil || stored.RowsAffected() == 0 { // an earlier run may have committed late
 		return err
 	}
-	_, err = tx.Exec(ctx, `UPDATE accounts SET balance = balance - fee`)
+	_, err = tx.Exec(ctx, `INSERT INTO fees SELECT id, $1, fee FROM accounts`, day)
 	return err
 }

@@ -1,7 +1,10 @@
 package pgsql_test
 
 import (
+	"database/sql"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -29,4 +32,33 @@ func TestExamples(t *testing.T) {
 	for i, example := range []func(){Example, ExampleWithTxLock} {
 		assert.Contains(t, testlock.Logged(example), "does not exist", "example %d hides the error", i)
 	}
+}
+
+// A checkout takes the last mug in one statement, without the lock, and commits while we wait.
+func TestTheExampleOfWithTxLockDoesNotSellWhatACheckoutHasTaken(t *testing.T) {
+	db := testserver.SharedPostgres(t).NewDatabase(t)
+	t.Setenv("DATABASE_URL", db.URL())
+	db.Exec("CREATE TABLE stock (item varchar(9) PRIMARY KEY, units int)")
+	db.Exec("INSERT INTO stock VALUES ('mug', 1)")
+	db.Exec("GRANT ALL ON stock TO PUBLIC")
+	pool, err := sql.Open("pgx", db.URL())
+	require.NoError(t, err)
+	defer pool.Close()
+	checkout, err := pool.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	_, err = checkout.Exec("UPDATE stock SET units = units - 1 WHERE units > 0")
+	require.NoError(t, err)
+
+	var commit sync.WaitGroup
+	defer commit.Wait()
+	commit.Go(func() {
+		const waiters = `SELECT pid FROM pg_stat_activity
+			WHERE datname = current_database() AND wait_event_type = 'Lock'`
+		assert.Eventually(t, func() bool {
+			rows, _ := db.Try(waiters)
+			return len(rows) > 0
+		}, time.Minute, 10*time.Millisecond)
+		assert.NoError(t, checkout.Commit())
+	})
+	require.Equal(t, "sold out\n", testlock.Printed(t, ExampleWithTxLock))
 }
