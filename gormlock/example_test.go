@@ -18,8 +18,8 @@ import (
 	"github.com/fencelock/fencelock/sqldial"
 )
 
-// One connector serves GORM and the Locker. On MySQL, take it from the driver's NewConnector, and
-// call mysql.OpenLease.
+// One connector serves GORM and the Locker. On MySQL, take it from the driver's NewConnector, as
+// docs/mysql.md does, and call mysql.OpenLease.
 func Example() {
 	ctx := context.Background()
 	config, err := pgx.ParseConfig(os.Getenv("DATABASE_URL"))
@@ -30,7 +30,10 @@ func Example() {
 	connector := stdlib.GetConnector(*config)
 	pool := sql.OpenDB(connector)
 	defer pool.Close()
-	db, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}))
+	pool.SetMaxOpenConns(8) // to size it, see docs/reference.md#the-size-of-your-pool
+	pool.SetMaxIdleConns(8)
+	// Without QueryFields, a prepared SELECT * fails once when the next release adds a column.
+	db, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}), &gorm.Config{QueryFields: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -41,17 +44,31 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer locker.Close(ctx)
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing) // what it cannot clean up expires
+	}()
 
 	type Invoice struct{ ID, Total int64 }
-	migrate := func(ctx context.Context, token fencelock.Token) error {
+	migrate := func(ctx context.Context, _ fencelock.Token) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute) // a hung job would keep the lock
 		defer cancel()
-		return gormlock.WithFence(ctx, db, "migrate", token, func(tx *gorm.DB) error {
-			return tx.AutoMigrate(&Invoice{}) // not on MySQL, where DDL ends the transaction
-		})
+		return db.WithContext(ctx).AutoMigrate(&Invoice{})
 	}
 	if err = fencelock.WithLock(ctx, locker, "migrate", migrate); err != nil {
+		log.Print(err)
+		return
+	}
+
+	save := func(ctx context.Context, token fencelock.Token) error {
+		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		return gormlock.WithFence(ctx, db, "invoices/42", token, func(tx *gorm.DB) error {
+			return tx.Save(&Invoice{ID: 42, Total: 100}).Error
+		})
+	}
+	if err = fencelock.WithLock(ctx, locker, "invoices/42", save); err != nil {
 		log.Print(err)
 	}
 }

@@ -19,17 +19,38 @@
 // [pgsql.Isolation] or [mysql.ErrCommitUnknown]. In addition:
 //
 //   - Inside the function, use only tx. It has the conditions, hooks and plugins of db. Its context
-//     is the ctx of the call, with any further values that db has got from WithContext.
+//     is the ctx of the call, with any further values that db has got from WithContext. If both
+//     name a tenant, the ctx wins. So put another tenant into the ctx, and not into db.
+//   - The function above can undo a concurrent UPDATE that lacks its lock, such as one of all
+//     invoices. If you have one, read with tx.Clauses(clause.Locking{Strength: "UPDATE"}). That
+//     protects only a write in the same transaction; see docs/sql.md#bulk-updates.
 //   - tx.Transaction makes a savepoint. Do not call Begin, Commit or Rollback, nor Connection,
 //     which leaves the transaction.
 //   - tx.Statement.ConnPool is the *sql.Tx, also with PrepareStmt. Pass it to libraries that must
 //     write in the same transaction, such as a job queue.
 //   - Return the Error of each statement. On MySQL, the others commit if you ignore one.
 //   - db must not be a transaction, because ours would commit without it.
+//   - Lock around Create or Save, and never in a model's hook. With SkipDefaultTransaction, we
+//     cannot refuse a call in a hook, and its lock ends before the row is written. Two rows can
+//     then get the same number, for example.
 //   - All statements run on the *sql.DB of gorm.Open, also with dbresolver. For the data of another
 //     source, open a *gorm.DB on that one. A ConnPool of another type is refused.
 //   - TranslateError applies to your statements, but not to COMMIT. DefaultTransactionTimeout does
 //     not apply, so give the ctx a deadline.
+//
+// # AutoMigrate
+//
+// Run AutoMigrate under [fencelock.WithLock] alone, as the package's example does. Inside WithFence
+// or WithTxLock, it can deadlock with live requests on PostgreSQL, and on MySQL it ends the
+// transaction. The price is that the statement of a killed process can outlast its lock. The next
+// AutoMigrate can then fail once with "already exists" or "Duplicate column name".
+//
+// With dbresolver, call AutoMigrate on db.Clauses(dbresolver.Write), or it looks for the tables on
+// a replica.
+//
+// A new column can still fail some live requests, which their clients must repeat. On PostgreSQL,
+// GORM's option QueryFields prevents that error, "cached plan must not change result type". MySQL
+// reports "Table definition has changed" to a transaction that has begun before the change.
 package gormlock
 
 import (

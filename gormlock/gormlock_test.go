@@ -127,8 +127,9 @@ var guards = map[string]guard{
 func TestTheExampleRuns(t *testing.T) {
 	server := testserver.SharedPostgres(t).NewDatabase(t)
 	t.Setenv("DATABASE_URL", server.URL())
-	require.Empty(t, testlock.Logged(Example))
-	require.Empty(t, server.Strings("SELECT id FROM invoices"))
+	require.Empty(t, testlock.Printed(t, Example))
+	require.Empty(t, testlock.Logged(Example), "a second start finds the tables")
+	require.Equal(t, []string{"100"}, server.Strings("SELECT total FROM invoices"))
 }
 
 func TestLocksAndFencesGuardTheFunction(t *testing.T) {
