@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -25,10 +26,15 @@ type userTx struct {
 // transaction is the state that a userTx shares with those that are nested in it.
 type transaction struct {
 	conn       *pgx.Conn
+	first      *preparingBatcher
 	id         string // from the admission
 	ended      bool
 	savepoints int  // how many have been made
 	unpinned   bool // the last request may have rolled back to a savepoint; see pinToPrimary
+
+	// mayLackCheck says that the function may have dropped our prepared statements. It is atomic
+	// because another goroutine may call Conn, as for a CancelRequest.
+	mayLackCheck atomic.Bool
 
 	ctx          context.Context //nolint:containedctx // that of the call; LargeObjects takes none
 	largeObjects pgx.Tx          // nil until LargeObjects is called
@@ -41,8 +47,8 @@ var closedTx = func() pgx.Tx {
 	return pgx.FailedBatchResults(&b, pgx.ErrTxClosed).Tx()
 }()
 
-func newUserTx(ctx context.Context, c *pgx.Conn, id string) *userTx {
-	return &userTx{Tx: closedTx, shared: &transaction{conn: c, id: id, ctx: ctx}}
+func newUserTx(ctx context.Context, first *preparingBatcher, id string) *userTx {
+	return &userTx{Tx: closedTx, shared: &transaction{conn: first.conn, first: first, id: id, ctx: ctx}}
 }
 
 func (t *userTx) isEnded() bool { return t.ended || t.shared.ended }
@@ -65,11 +71,11 @@ func (t *userTx) Commit(ctx context.Context) error {
 		return pgx.ErrTxClosed
 	case t.savepoint != "":
 		return t.endNested(ctx, "RELEASE SAVEPOINT ")
-	case t.Conn().PgConn().TxStatus() == 'E':
+	case t.shared.conn.PgConn().TxStatus() == 'E':
 		return cmp.Or(t.Rollback(ctx), pgx.ErrTxCommitRollback)
 	}
 	defer t.shared.end(ctx)
-	return pgstore.CommitAdmitted(ctx, batcher{t.Conn()}, t.shared.id)
+	return pgstore.CommitAdmitted(ctx, t.shared.committer(), t.shared.id)
 }
 
 func (t *userTx) Rollback(ctx context.Context) error {
@@ -118,7 +124,18 @@ func (t *userTx) LargeObjects() pgx.LargeObjects {
 	return t.shared.largeObjects.LargeObjects()
 }
 
-func (t *userTx) Conn() *pgx.Conn { return t.shared.conn }
+func (t *userTx) Conn() *pgx.Conn {
+	t.shared.mayLackCheck.Store(true) // the caller may call DeallocateAll
+	return t.shared.conn
+}
+
+// committer returns the batcher for the check and the COMMIT.
+func (t *transaction) committer() pgstore.Batcher {
+	if t.mayLackCheck.Load() {
+		return batcher{t.conn}
+	}
+	return t.first.forCommit()
+}
 
 // executor is what pgx.Conn and pgx.Tx have in common.
 type executor interface {
@@ -136,18 +153,21 @@ func (t *userTx) executor(ctx context.Context, sql ...string) executor {
 	if t.isEnded() {
 		return closedTx
 	}
-	if c := t.Conn().PgConn(); t.shared.unpinned && !c.IsBusy() && c.TxStatus() == 'T' {
-		_ = pinToPrimary(ctx, t.Conn()) // after a failure, the request finds the connection closed
+	if c := t.shared.conn.PgConn(); t.shared.unpinned && !c.IsBusy() && c.TxStatus() == 'T' {
+		_ = pinToPrimary(ctx, t.shared.conn) // after a failure, the request finds the connection closed
 		t.shared.unpinned = false
 	}
 	t.shared.unpinned = t.shared.unpinned || slices.ContainsFunc(sql, mayRollBack)
-	return t.Conn()
+	return t.shared.conn
 }
 
 func (t *userTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	tag, err := t.executor(ctx).Exec(ctx, sql, args...)
-	if err == nil && tag.String() == "ROLLBACK" && t.Conn().PgConn().TxStatus() == 'T' {
-		return tag, pinToPrimary(ctx, t.Conn())
+	if tag.String() == "DEALLOCATE ALL" {
+		t.shared.mayLackCheck.Store(true)
+	}
+	if err == nil && tag.String() == "ROLLBACK" && t.shared.conn.PgConn().TxStatus() == 'T' {
+		return tag, pinToPrimary(ctx, t.shared.conn)
 	}
 	return tag, err
 }
