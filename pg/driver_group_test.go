@@ -204,6 +204,25 @@ func TestAGroupOfCleanUpsLeavesALockedRowToItsSingleStatement(t *testing.T) {
 	}
 }
 
+func TestAGroupOfReleasesWithMinHoldLeavesALockedRowToItsSingleStatement(t *testing.T) {
+	t.Parallel()
+	d, server := driven(t, twoConnections)
+	rs := append([]lease.Request{filler(), filler()}, requests("granted locked")...)
+	gs := tryPrefix(t, d, rs)
+	unlock := uncommitted(t, server, "SELECT FROM fencelock_locks WHERE name = 'locked' FOR UPDATE")
+	const kept = `SELECT name FROM fencelock_locks
+		WHERE name NOT LIKE 'filler%' AND expires_at > now() + '2 h' ORDER BY name`
+	wait := inOneGroup(t, d, len(rs), func(ctx context.Context, i int) {
+		assert.NoError(t, d.Keep(ctx, rs[i], gs[i], 3*time.Hour))
+	})
+	require.Eventually(t, func() bool { return len(server.Strings(kept)) == 1 },
+		20*time.Second, 25*time.Millisecond)
+	unlock()
+	wait()
+	require.Equal(t, []string{"granted", "locked"}, server.Strings(kept))
+	require.Equal(t, []string{"granted"}, server.Strings(changedInGroups))
+}
+
 func TestADurableCleanUpGoesAlone(t *testing.T) {
 	t.Parallel()
 	d, server := driven(t, twoConnections)

@@ -31,6 +31,25 @@ WHERE free IS NOT false
 ON CONFLICT (key) DO UPDATE SET lease_token = greatest(l.token + 1, EXCLUDED.lease_token), ` + grantIfUnclaimed + `
 RETURNING encode(key, 'hex'), lease_token, token`
 
+// keepUnlocked is keepLease for the rows that nobody has locked, and returns their keys. Like
+// releaseLeases, it never inserts.
+//
+// $1 keys, $2 attempts, $3 their IDs in the queue, $4 the times
+const keepUnlocked Statement = `
+INSERT INTO fencelock_locks AS l (key, name, owner, ttl)
+SELECT own.key, own.name, r.queue_id, r.ttl
+FROM unnest((SELECT $1::text::text[]), (SELECT $2::text::uuid[]), (SELECT $3::text::uuid[]),
+	(SELECT $4::text::bigint[])) AS r (key, attempt, queue_id, ttl), LATERAL (
+	SELECT key, name FROM fencelock_locks
+	WHERE key = decode(r.key, 'hex') AND owner = r.attempt AND expires_at > clock_timestamp()
+	FOR NO KEY UPDATE SKIP LOCKED
+) own
+WHERE (SELECT ` + Durably + `)
+ON CONFLICT (key) DO UPDATE SET owner = EXCLUDED.owner, ttl = EXCLUDED.ttl,
+	expires_at = clock_timestamp() + EXCLUDED.ttl * interval '1 microsecond',
+	released = l.released[greatest(cardinality(l.released) - 30, 1):] || l.owner
+RETURNING encode(key, 'hex'), ` + notifyFirst
+
 // cancelUnlocked is cancelAttempt for the rows that nobody has locked, and returns their keys.
 // Without it, the clean-ups of a few abandoned groups would delay renewals for seconds. They still
 // can if the server stalls those groups while they have their rows locked.
@@ -58,6 +77,7 @@ func (l *Leases) ShareStatements() {
 	t := l.table
 	t.takes = &grouper{db: t.db, send: t.takeGroup, free: t.db.pool.MaxSize()}
 	t.releases = &grouper{db: t.db, send: t.releaseGroup, free: t.db.pool.MaxSize()}
+	t.keeps = &grouper{db: t.db, send: t.keepGroup, free: t.db.pool.MaxSize()}
 	t.cancels = &grouper{db: t.db, send: t.cancelGroup, free: t.db.pool.MaxSize()}
 }
 
@@ -108,19 +128,32 @@ func (t *leaseTable) releaseGroup(ctx context.Context, conn Conn, as []sqllease.
 	return freed, err
 }
 
+// keepGroup is a sendGroup. Its grants are empty.
+func (t *leaseTable) keepGroup(ctx context.Context, conn Conn, as []sqllease.Attempt) (map[string]lease.Grant, error) {
+	args := []any{List(as, keyOf), List(as, attemptOf), List(as, queueIDOf), List(as, ttlOf)}
+	return t.endLeases(ctx, conn, keepUnlocked, args)
+}
+
 // cancelGroup is a sendGroup. Its grants are empty.
 func (t *leaseTable) cancelGroup(ctx context.Context, conn Conn, as []sqllease.Attempt) (map[string]lease.Grant, error) {
 	args := []any{List(as, keyOf), List(as, labelOf), List(as, attemptOf), List(as, queueIDOf)}
-	cancelled := make(map[string]lease.Grant, len(as))
+	return t.endLeases(ctx, conn, cancelUnlocked, args)
+}
+
+// endLeases runs keepUnlocked or cancelUnlocked, and returns an empty grant for each of its keys.
+func (t *leaseTable) endLeases(
+	ctx context.Context, conn Conn, s Statement, args []any,
+) (map[string]lease.Grant, error) {
+	ended := map[string]lease.Grant{}
 	err := t.withTables(ctx, "", func(c Conn, tables *Tables) error {
-		return c.Query(ctx, tables.SQL(cancelUnlocked), args, func(row Scanner) error {
+		return c.Query(ctx, tables.SQL(s), args, func(row Scanner) error {
 			var key string
 			bad := row.Scan(&key, new(*bool))
-			cancelled[key] = lease.Grant{}
+			ended[key] = lease.Grant{}
 			return bad
 		})
 	})(conn)
-	return cancelled, err
+	return ended, err
 }
 
 func moreTokensOf(a sqllease.Attempt) string { return strconv.Itoa(max(1, a.Tokens) - 1) }

@@ -34,6 +34,10 @@ func RunGroups(t *testing.T, open Open) {
 					require.True(t, reached || n > 2, "grants and releases form groups")
 				}
 			})
+			t.Run(string(f)+" with MinHold", func(t *testing.T) {
+				t.Parallel()
+				failGroupWithMinHold(t, open, f)
+			})
 		}
 	})
 	t.Run("ARenewalOvertakesAThousandCallers", func(t *testing.T) { renewBesideABurst(t, open) })
@@ -59,19 +63,7 @@ func failGroupRequest(t *testing.T, db *testserver.Postgres, open Open, n int, f
 	r.proxy.Delay(testserver.ToClient, 5*time.Millisecond, 0)
 	impatient, giveUp := context.WithCancel(testlock.Long(t))
 	defer giveUp()
-	var groups atomic.Int64
-	r.reset(func(_ int, request []byte) fault {
-		if !ofGroup(request) || groups.Add(1) != int64(n) {
-			return passed
-		}
-		if f == cancelled {
-			giveUp()
-		}
-		if f == cancelled || f == delayed {
-			time.Sleep(100 * time.Millisecond)
-		}
-		return f
-	})
+	groups := failGroup(r, n, f, giveUp)
 
 	locks := make([]fencelock.Lock, 40)
 	atOnce(len(locks), func(i int) {
@@ -95,6 +87,50 @@ func failGroupRequest(t *testing.T, db *testserver.Postgres, open Open, n int, f
 	require.NoError(t, l.(locktest.Locker).Close(testlock.Long(t)))
 	require.Empty(t, leased(db), "request %d", n)
 	return groups.Load() >= int64(n)
+}
+
+// failGroup gives the fault to the n-th shared statement from now on, and counts those statements.
+func failGroup(r *relay, n int, f fault, giveUp func()) *atomic.Int64 {
+	var groups atomic.Int64
+	r.reset(func(_ int, request []byte) fault {
+		if !ofGroup(request) || groups.Add(1) != int64(n) {
+			return passed
+		}
+		if f == cancelled {
+			giveUp()
+		}
+		if f == cancelled || f == delayed {
+			time.Sleep(100 * time.Millisecond)
+		}
+		return f
+	})
+	return &groups
+}
+
+// failGroupWithMinHold gives the fault to the first shared statement of a burst of releases. The hold
+// outlasts the TTL, so each row shows whether the server has learnt of it.
+func failGroupWithMinHold(t *testing.T, open Open, f fault) {
+	db := newDatabase(t)
+	r := newRelay(t, db.Addr())
+	l := open(t, db.Via(r.addr()), fencelock.TTL(time.Hour))
+	locks := make([]fencelock.Lock, 40)
+	for i := range locks {
+		locks[i] = testlock.Acquire(t, l, fmt.Sprint(i), fencelock.MinHold(3*time.Hour))
+	}
+	r.proxy.Delay(testserver.ToClient, 5*time.Millisecond, 0)
+	impatient, giveUp := context.WithCancel(testlock.Long(t))
+	defer giveUp()
+	groups := failGroup(r, 1, f, giveUp)
+	atOnce(len(locks), func(i int) {
+		ctx := []context.Context{testlock.Long(t), impatient}[i%2]
+		if err := locks[i].Release(ctx); ctx.Err() == nil {
+			assert.NoError(t, err)
+		}
+	})
+	require.NoError(t, l.(locktest.Locker).Close(testlock.Long(t)))
+	require.Positive(t, groups.Load(), "releases with MinHold form groups")
+	require.Len(t, db.Strings(`SELECT name FROM fencelock_locks
+		WHERE owner IS NOT NULL AND expires_at > now() + '2 h'`), len(locks))
 }
 
 func atOnce(n int, call func(i int)) {
