@@ -138,13 +138,18 @@ func (j *job) listen() {
 }
 
 // forward sends signals and heartbeats to the guard until stop, which also ends the witness.
-func (j *job) forward(signals <-chan os.Signal) (stop func()) {
+//
+// The guard must hear of a renewal at once, because a needless pause can do harm: a shell with job
+// control takes a command that has stopped for one that has ended, and begins the next.
+func (j *job) forward(signals <-chan os.Signal, renewed <-chan struct{}) (stop func()) {
 	done := make(chan struct{})
 	beat := time.Tick(min(max(j.lock.Valid()/10, time.Millisecond), time.Second))
 	go func() {
 		for {
 			select {
 			case <-beat:
+				j.send(heartbeat)
+			case <-renewed:
 				j.send(heartbeat)
 			case s := <-signals:
 				for _, command := range j.witness.commands(s, signals) {

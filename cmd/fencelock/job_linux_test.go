@@ -16,8 +16,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/lease"
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
+	"github.com/fencelock/fencelock/mem"
 )
 
 // A job that does not listen is killed, and so is what it has started, even if it
@@ -269,6 +272,40 @@ func TestALateRenewalOnlyPausesTheJob(t *testing.T) {
 func (p place) awaitExpiry() {
 	p.t.Helper()
 	testlock.Eventually(p.t, func() bool { return !p.status().Held }, "the lock expires")
+}
+
+func TestTheGuardHearsOfEachRenewal(t *testing.T) {
+	t.Parallel()
+	renewed := make(chan struct{}, 1)
+	l, err := mem.New(mem.NewServer(), observe(new(output), renewed))
+	lock, err := testlock.Open(t, l, err).Acquire(t.Context(), "x", fencelock.TTL(time.Hour))
+	require.NoError(t, err)
+	orders, socket, err := os.Pipe()
+	require.NoError(t, err)
+	defer func() { _, _ = orders.Close(), socket.Close() }()
+	helper, err := os.FindProcess(sleeper(t))
+	require.NoError(t, err)
+	j := &job{lock: lock, socket: socket, witness: &witness{process: helper}}
+	defer j.forward(nil, renewed)()
+
+	const n = 30 // the regular heartbeats would need as many seconds
+	require.NoError(t, orders.SetReadDeadline(time.Now().Add(n*time.Second/2)))
+	for range n {
+		lease.RenewNow(lock)
+		require.NoError(t, binary.Read(orders, binary.NativeEndian, new(order)))
+	}
+}
+
+// Each renewal sends the guard a message, which must not keep a signal from the job.
+func TestFrequentRenewalsDisturbNoJob(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t).renewing()
+	c := p.job(`trap 'exit 7' TERM; sleep 0.5; echo ready; `+idle, "--ttl", "1h")
+	require.Equal(t, "ready", c.line())
+	c.signal(syscall.SIGTERM)
+	code, stdout, stderr := c.wait()
+	require.Equal(t, 7, code, stderr)
+	require.Empty(t, stdout)
 }
 
 func TestTheJobPausesAtExpiryWhileFencelockIsStopped(t *testing.T) {
