@@ -49,8 +49,8 @@ type guard struct {
 	killed bool      // the job has had its KILL
 	lost   bool      // the lock is gone
 
-	// abandoned is set by TERM or HUP to the group, as from timeout or a closed terminal. That has
-	// hit every pipeline already, and nobody may be left to send a further signal.
+	// abandoned is set by TERM or HUP to the group, as from timeout, and by a closed terminal.
+	// Without us, that would hit every pipeline, and nobody may be left to send a further signal.
 	abandoned bool
 }
 
@@ -88,7 +88,15 @@ func runGuard(args []string) int {
 	if terminal.exists() || g.status.Signaled() {
 		g.handleEvents(keyWait)
 	}
-	g.interrupted = g.interrupted || g.status.Signal() == unix.SIGHUP
+	if g.status.Signal() == unix.SIGHUP {
+		g.interrupted = true
+		// A terminal sends its HUP only to the session's leader, which under "ssh -t" is fencelock.
+		// Without us, it would then hit the leftovers, except those under nohup or setsid.
+		attached := func(q process) bool { return !q.detached }
+		if terminal.isClosed() && slices.ContainsFunc(g.leftovers(), attached) {
+			g.abandoned = true
+		}
+	}
 	g.mayLeaveDaemons = !g.interrupted && !g.stopped && !g.status.Signaled()
 	if g.status.Signal() == unix.SIGTERM && !g.interrupted && !g.stopped { // it did not come from us
 		g.terminateHeir(false)
@@ -221,6 +229,9 @@ func (g *guard) passOn(s unix.Signal, wholeGroup bool) {
 	case !slices.Contains(endingSignals, os.Signal(s)):
 	case s == unix.SIGHUP && !g.hasEnded: // a program that survives it has only reloaded
 	case !g.interrupted:
+		if !wholeGroup && !g.hasEnded { // an earlier HUP to the group was such a reload
+			g.abandoned = false
+		}
 		g.interrupted, g.named, g.nameAt = true, false, time.Now().Add(quietWait)
 	case g.named: // an earlier signal may only be a copy of the first, as from sudo
 		g.obey(stopLeftovers)

@@ -26,6 +26,12 @@ func openTerminal() terminal {
 
 func (t terminal) exists() bool { return t >= 0 }
 
+// isClosed reports whether we had a terminal, and it has hung up.
+func (t terminal) isClosed() bool {
+	_, err := t.foregroundGroup()
+	return t.exists() && err != nil
+}
+
 // sends reports whether the terminal sends the signal to the program itself. It sends what the user
 // types to all processes of the group in the foreground. If we passed that on, the program would get
 // it twice, and many programs take a second Ctrl-C as an order to end at once.

@@ -240,6 +240,96 @@ func TestCtrlZAndCtrlCWhileTheLockStaysForALeftover(t *testing.T) {
 	require.False(t, running(pid))
 }
 
+// As under "ssh -t", fencelock leads the session. So the terminal's HUP does not reach its group.
+func TestLingerCountsAfterTheTerminalHasClosed(t *testing.T) {
+	t.Parallel()
+	p := somewhere(t)
+	c := p.console("-c", `exec $RUN --linger 1ms -- sh -c 'sh -c "echo pid \$\$; exec sleep 600"; echo next'`)
+	pid := c.number("pid ")
+	killLater(t, pid)
+	require.NoError(t, c.keys.Close())
+	testlock.Eventually(t, func() bool { return !p.status().Held }, "the lock is free")
+	require.False(t, running(pid))
+}
+
+// uploadScript is a pipeline that stores a row when the file $GO_ON exists.
+const uploadScript = `
+	$nohup sh -c 'echo; until [ -e "$GO_ON" ]; do sleep 0.05; done; echo row' </dev/null |
+	$nohup sh -c 'read first; echo ready >/dev/tty; exec cat' >"$GO_DIR/upload" & wait; wait`
+
+// upload is uploadScript under a fencelock whose --linger would kill it at once.
+type upload struct {
+	*console
+	place     place
+	fencelock int
+	files     desk
+	goOn      func()
+}
+
+// startUpload runs the command line of fencelock as "$@" of the launcher, which leads the session.
+// The job's script begins with prelude.
+func startUpload(t *testing.T, launcher, prelude string) upload {
+	t.Helper()
+	p, goOn := somewhere(t).withPlanner()
+	files := newDesk(t)
+	p.env = append(p.env, "GO_DIR="+files.dir)
+	c := p.console("-c", launcher, "bash", "sh", "-c",
+		`echo "fencelock $$"; exec $RUN --linger 1ms --grace 1ms -- sh -c "$0" 2>"$GO_DIR/log"`,
+		prelude+uploadScript)
+	u := upload{c, p, c.number("fencelock "), files, goOn}
+	killLater(t, u.fencelock)
+	c.see("ready")
+	return u
+}
+
+func (u upload) awaitLog(text string) {
+	u.t.Helper()
+	logged := func() bool { return strings.Contains(u.files.read("log"), text) }
+	testlock.Eventually(u.t, logged, "the log says "+text)
+}
+
+// requireFinishes checks that the upload keeps the lock after its script has ended.
+func (u upload) requireFinishes() {
+	u.t.Helper()
+	u.awaitLog("the lock stays")
+	require.Never(u.t, func() bool { return !running(u.fencelock) }, time.Second/2, time.Second/10)
+	require.True(u.t, u.place.status().Held)
+	u.goOn()
+	testlock.Eventually(u.t, func() bool { return !running(u.fencelock) }, "it has ended")
+	require.Equal(u.t, "row\n", u.files.read("upload"))
+}
+
+func TestAJobThatSurvivesItsTerminalFinishesItsUploadAfterTERM(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ launcher, prelude string }{
+		"fencelock leads the session": {`exec "$@"`, "nohup="},
+		"its group gets the HUP":      {`"$@"; echo next`, "nohup=nohup"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			u := startUpload(t, c.launcher, c.prelude+`; trap 'echo survived >&2' HUP`)
+			require.NoError(t, u.keys.Close())
+			u.awaitLog("survived")
+			require.NoError(t, unix.Kill(u.fencelock, unix.SIGTERM))
+			u.requireFinishes()
+		})
+	}
+}
+
+func TestAnUploadUnderNohupFinishesAfterTheTerminalHasClosed(t *testing.T) {
+	t.Parallel()
+	u := startUpload(t, `exec "$@"`, "nohup=nohup")
+	require.NoError(t, u.keys.Close())
+	u.requireFinishes()
+}
+
+func TestAnUploadFinishesAfterAHUPWhileTheTerminalIsOpen(t *testing.T) {
+	t.Parallel()
+	u := startUpload(t, `exec "$@"`, "nohup=")
+	require.NoError(t, unix.Kill(u.fencelock, unix.SIGHUP))
+	u.requireFinishes()
+}
+
 func TestAProgramOnATerminalCanLeaveADaemon(t *testing.T) {
 	t.Parallel()
 	c := somewhere(t).console("-c", `$RUN -- sh -c 'setsid sleep 60 <&- >&- 2>&- & echo "pid $!"'; echo "code $?"`)
