@@ -25,6 +25,10 @@ const witnessName = "lock-witness" // its argv[0], which "pkill -f fencelock" mu
 // witnessWait is how long the witness waits for signals before it answers.
 const witnessWait = 50 * time.Millisecond
 
+// questionsFD is where the witness reads. With a pipe as its standard input, a fencelock around ours
+// would take its job for a pipeline, and pass no TERM on to us.
+const questionsFD = 3
+
 // witness is that process, as the process that holds the lock sees it.
 type witness struct {
 	process   *os.Process
@@ -34,10 +38,14 @@ type witness struct {
 
 // startWitness returns when the witness is ready.
 func startWitness(self string, env []string) (*witness, error) {
-	cmd := &exec.Cmd{Path: self, Args: []string{witnessName}, Env: env, Stderr: os.Stderr}
-	questions, err := cmd.StdinPipe()
+	asked, questions, err := os.Pipe()
 	if err != nil {
 		return nil, err
+	}
+	defer func() { _ = asked.Close() }()
+	cmd := &exec.Cmd{
+		Path: self, Args: []string{witnessName}, Env: env, Stderr: os.Stderr, ExtraFiles: []*os.File{asked},
+		Stdin: os.Stdin, // nil would need /dev/null, which a chroot may lack
 	}
 	answers, err := cmd.StdoutPipe()
 	if err != nil {
@@ -90,7 +98,7 @@ func testify() {
 	setProcessName(witnessName)
 	signals := catch(openTerminal())
 	_, _ = os.Stdout.Write([]byte{0})
-	for questions := bufio.NewScanner(os.Stdin); questions.Scan(); {
+	for questions := bufio.NewScanner(os.NewFile(questionsFD, "questions")); questions.Scan(); {
 		time.Sleep(witnessWait)
 		var answer []byte
 		for _, s := range pending(signals) {
