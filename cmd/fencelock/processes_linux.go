@@ -79,15 +79,26 @@ func processesBelow(except ...int) (found []process, known bool) {
 	ownSession, _ := unix.Getsid(0)
 	underNohup := signal.Ignored(unix.SIGHUP) // then all inherit that, and it marks no daemon
 	children := map[int][]process{}
-	files, _ := filepath.Glob("/proc/[0-9]*/stat")
-	for _, file := range files {
-		text, _ := os.ReadFile(file)
-		if q, ok := parseStat(string(text)); ok && !slices.Contains(except, q.pid) {
+	for _, q := range readProcesses("/proc") {
+		if !slices.Contains(except, q.pid) {
 			q.detached = q.session != ownSession || q.ignoresHUP && !underNohup
 			children[q.parent] = append(children[q.parent], q)
 		}
 	}
 	return appendBelow(nil, self, children), true
+}
+
+// readProcesses reads the table of processes from the folder proc. A pattern that ends in "/stat"
+// would also list the folder of each process, which costs more than all the rest.
+func readProcesses(proc string) (table []process) {
+	folders, _ := filepath.Glob(proc + "/[0-9]*")
+	for _, folder := range folders {
+		text, _ := os.ReadFile(folder + "/stat")
+		if q, ok := parseStat(string(text)); ok {
+			table = append(table, q)
+		}
+	}
+	return table
 }
 
 // appendBelow appends the descendants of pid, depth first.

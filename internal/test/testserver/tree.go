@@ -74,11 +74,11 @@ func (p *Process) childrenGone() {
 
 // children returns the ids of the processes that pid has started. Their own children do not count.
 func children(pid int) []int {
-	all, _ := filepath.Glob("/proc/[0-9]*/stat")
+	folders, _ := filepath.Glob("/proc/[0-9]*") // with "/stat", it would list each of them
 	var found []int
-	for _, file := range all {
-		if _, parent := stat(file); parent == pid {
-			if child, err := strconv.Atoi(filepath.Base(filepath.Dir(file))); err == nil {
+	for _, folder := range folders {
+		if _, parent := stat(folder + "/stat"); parent == pid {
+			if child, err := strconv.Atoi(filepath.Base(folder)); err == nil {
 				found = append(found, child)
 			}
 		}
