@@ -28,6 +28,28 @@ func TestTheOptionsOfASentinelURL(t *testing.T) {
 	require.False(t, o.TLSConfig.InsecureSkipVerify)
 }
 
+// Our errors advise such parameters, and people append them.
+func TestAUsualParameterAfterThePasswordHidesNoError(t *testing.T) {
+	t.Parallel()
+	url := "redis+sentinel://" + nobody(t) + "/m?sentinel_password=zqzq" +
+		"&read_timeout=5s&write_timeout=5s&dial_timeout=5s&pool_size=4&max_retries=-1"
+	code, _, stderr := fence(t, on(url), "status", "--name", "x").wait()
+	require.Equal(t, exitUnreachable, code, stderr)
+	require.Contains(t, stderr, "connection refused")
+	require.NotContains(t, stderr, "zq")
+}
+
+// A short or likely name could be a part of a password with an unescaped &.
+func TestTheRestOfAPasswordStaysHiddenBesideAUsualParameter(t *testing.T) {
+	t.Parallel()
+	for _, rest := range []string{"db=zq", "protocol=zq", "zq&pool_size=4", "pool_size=4&zq=1"} {
+		url := "redis+sentinel://" + nobody(t) + "/m?sentinel_password=secret&" + rest
+		code, _, stderr := fence(t, on(url), "status", "--name", "x").wait()
+		require.Equal(t, exitUsage, code, stderr)
+		require.NotContains(t, stderr, "zq")
+	}
+}
+
 func TestTheAdviceOfCheckWorksBehindSentinel(t *testing.T) {
 	t.Parallel()
 	url := "redis+sentinel://" + testserver.RedisSentinel(t, testserver.StartRedis(t)) + "/main"

@@ -35,6 +35,7 @@ func isSecret(key string) bool { return key != tokenFileKey && secretKey.MatchSt
 var usualKeys = []string{
 	"application_name", "connect_timeout", "dbname", "host", "password", "port", "sentinel_password", "sentinel_username",
 	"skip_verify", "sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "target_session_attrs", "user",
+	"dial_timeout", "max_retries", "pool_size", "read_timeout", "write_timeout", // of go-redis
 }
 
 // ambiguityOfQuery says whether what follows a password in the query could be a part of it.
