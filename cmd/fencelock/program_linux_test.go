@@ -262,6 +262,8 @@ func TestTheOnlyCommandOfAScriptGetsOneTERM(t *testing.T) {
 		"a script passes it on":    `trap 'kill $!' TERM; sh -c "$PLANNER" & wait`,
 		"behind replace":           `exec env ` + mainEnv + `=1 "$SELF" replace "$GO_ON.f" -- sh -c 'sh -c "$PLANNER" >&3; echo next' 3>&1`,
 		"passed on behind replace": `exec env ` + mainEnv + `=1 "$SELF" replace "$GO_ON.f" -- sh -c 'trap "kill \$!" TERM; sh -c "$PLANNER" >&3 & wait' 3>&1`,
+		"behind a second lock":     `env ` + mainEnv + `=1 "$SELF" run --name "$GO_ON" -- sh -c "$PLANNER"; echo next`,
+		"passed on to fencelock":   `trap 'kill $!' TERM; env ` + mainEnv + `=1 "$SELF" run --name "$GO_ON" -- sh -c "$PLANNER" & wait`,
 		"it reads a file":          `: >"$GO_ON.in"; sh -c "$PLANNER" <"$GO_ON.in"; echo next`,
 		"an orphan passes it on":   `sh -c 'trap "kill \$!" TERM; sh -c "$PLANNER" & wait'; echo next`,
 	} {
@@ -283,6 +285,22 @@ func TestTheOnlyCommandOfAScriptGetsOneTERM(t *testing.T) {
 			require.False(t, p.status().Held)
 		})
 	}
+}
+
+// Node's spawn gives the helper a socket as its standard input.
+func TestACommandWithAHelperThatReadsFromItFinishesAfterTERM(t *testing.T) {
+	t.Parallel()
+	perl := testserver.Binary(t, "install perl", "perl")
+	p, goOn := somewhere(t).withPlanner()
+	c := p.job(perl + ` -MSocket -e 'socketpair $ours, $its, AF_UNIX, SOCK_STREAM, 0;
+		if (!fork) { open STDIN, "<&", $its; exec "sh", "-c", $ENV{PLANNER} }
+		wait; print "finished\n"'; echo next`)
+	require.Equal(t, "ready", c.line())
+	c.signal(unix.SIGTERM)
+	c.says("another signal")
+	goOn()
+	_, stdout, _ := c.wait()
+	require.Equal(t, "signals: 0, the helper lives\nfinished\n", stdout)
 }
 
 // The children of a command come and go while the guard looks at them.
