@@ -15,7 +15,7 @@ import (
 // slowest lists the packages that start first, so that none of them runs alone at the end.
 var slowest = []string{
 	"mongo", "pg", "mysql", "zk", "redis", "etcd", "redlock", "kube", "cmd/fencelock",
-	"pg/pgsql", "internal/test/testserver", "jobtest",
+	"pg/pgsql", "internal/test/testserver", "jobtest", "schedule",
 }
 
 // selection chooses packages by the folders that they are in or below. Its zero value chooses all.
