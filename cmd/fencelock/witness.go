@@ -25,8 +25,8 @@ const witnessName = "lock-witness" // its argv[0], which "pkill -f fencelock" mu
 // witnessWait is how long the witness waits for signals before it answers.
 const witnessWait = 50 * time.Millisecond
 
-// questionsFD is where the witness reads. With a pipe as its standard input, a fencelock around ours
-// would take its job for a pipeline, and pass no TERM on to us.
+// questionsFD is where the witness reads. With a pipe as its standard input, a fencelock around
+// ours would take its job for a pipeline, and pass no TERM on to us.
 const questionsFD = 3
 
 // witness is that process, as the process that holds the lock sees it.
