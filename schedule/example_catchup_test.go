@@ -30,7 +30,8 @@ import (
 // their sum when you read it, or settle them under each account's lock.
 //
 // On MySQL, pass mysql.Isolation(sql.LevelReadCommitted), and give fees no foreign key. Otherwise
-// the INSERT locks the accounts, and can deadlock with a transfer.
+// the INSERT locks the accounts, and can deadlock with a transfer. On PostgreSQL, a foreign key
+// does that if the transfer reads with FOR UPDATE, so use FOR NO KEY UPDATE there.
 func ExampleEvery_catchUp() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -31,7 +31,7 @@ const (
 	maxPause    = 100 * time.Millisecond
 	patrolPause = time.Second // of a waiter that does not rely on the holder of the search lock
 	checks      = 3           // how many other slots are checked after each pause, at least
-	maxRounds   = 15          // after so many pauses, all slots have been checked
+	maxRounds   = 15          // after so many pauses, poll has checked all slots
 
 	slotsPerExtraTry = 10 // a new caller tries one more slot for so many
 	maxExtraTries    = 16

@@ -131,17 +131,17 @@ func (t *leaseTable) releaseGroup(ctx context.Context, conn Conn, as []sqllease.
 // keepGroup is a sendGroup. Its grants are empty.
 func (t *leaseTable) keepGroup(ctx context.Context, conn Conn, as []sqllease.Attempt) (map[string]lease.Grant, error) {
 	args := []any{List(as, keyOf), List(as, attemptOf), List(as, queueIDOf), List(as, ttlOf)}
-	return t.endLeases(ctx, conn, keepUnlocked, args)
+	return t.servedKeys(ctx, conn, keepUnlocked, args)
 }
 
 // cancelGroup is a sendGroup. Its grants are empty.
 func (t *leaseTable) cancelGroup(ctx context.Context, conn Conn, as []sqllease.Attempt) (map[string]lease.Grant, error) {
 	args := []any{List(as, keyOf), List(as, labelOf), List(as, attemptOf), List(as, queueIDOf)}
-	return t.endLeases(ctx, conn, cancelUnlocked, args)
+	return t.servedKeys(ctx, conn, cancelUnlocked, args)
 }
 
-// endLeases runs keepUnlocked or cancelUnlocked, and returns an empty grant for each of its keys.
-func (t *leaseTable) endLeases(
+// servedKeys runs keepUnlocked or cancelUnlocked, and returns an empty grant for each of its keys.
+func (t *leaseTable) servedKeys(
 	ctx context.Context, conn Conn, s Statement, args []any,
 ) (map[string]lease.Grant, error) {
 	ended := map[string]lease.Grant{}
