@@ -91,9 +91,10 @@ func runGuard(args []string) int {
 	if g.status.Signal() == unix.SIGHUP {
 		g.interrupted = true
 		// A terminal sends its HUP only to the session's leader, which under "ssh -t" is fencelock.
-		// Without us, it would then hit the leftovers, except those under nohup or setsid.
-		attached := func(q process) bool { return !q.detached }
-		if terminal.isClosed() && slices.ContainsFunc(g.leftovers(), attached) {
+		// Without us, it would then hit the leftovers. But one under nohup or setsid is meant to
+		// finish, and --linger would stop it with the others.
+		detached := func(q process) bool { return q.detached }
+		if terminal.isClosed() && !slices.ContainsFunc(g.leftovers(), detached) {
 			g.abandoned = true
 		}
 	}

@@ -318,9 +318,15 @@ func TestAJobThatSurvivesItsTerminalFinishesItsUploadAfterTERM(t *testing.T) {
 
 func TestAnUploadUnderNohupFinishesAfterTheTerminalHasClosed(t *testing.T) {
 	t.Parallel()
-	u := startUpload(t, `exec "$@"`, "nohup=nohup")
-	require.NoError(t, u.keys.Close())
-	u.requireFinishes()
+	const poll = `until [ -e "$GO_ON" ]; do sleep 0.05; done & `
+	for name, prelude := range map[string]string{"alone": "", "beside another process": poll} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			u := startUpload(t, `exec "$@"`, prelude+"nohup=nohup")
+			require.NoError(t, u.keys.Close())
+			u.requireFinishes()
+		})
+	}
 }
 
 func TestAnUploadFinishesAfterAHUPWhileTheTerminalIsOpen(t *testing.T) {
