@@ -13,18 +13,20 @@ import (
 //
 // $1 the key; keys are hexadecimal here
 const pruneLocks Statement = `
-WITH page (last) AS MATERIALIZED (
-	SELECT key FROM fencelock_locks WHERE key > decode($1::text, 'hex') ORDER BY key OFFSET 999 LIMIT 1
+WITH page AS MATERIALIZED (
+	SELECT key, ` + unusedForAWeek + ` AS candidate
+	FROM fencelock_locks ` + nextPage + `
 ), old AS MATERIALIZED (
 	SELECT key FROM fencelock_locks
-	WHERE ` + onPage + `
-		AND ` + unusedForAWeek + `
+	WHERE ` + isCandidate + `
+		AND ` + unusedForAWeek + ` -- again, because the row can change before we have locked it
 		-- A session may have held the lock for longer than that. Break needs the row to find the session.
 		AND ('x' || encode(substr(key, 1, 8), 'hex'))::bit(64)::bigint <> ALL (ARRAY(
 			SELECT (classid::bigint << 32) | objid::bigint FROM pg_locks
 			WHERE locktype = 'advisory' AND objsubid = 1 AND database = ` + ThisDatabase + `))
 		AND key <> ALL (ARRAY(
-			SELECT key FROM fencelock_rows r JOIN pg_locks a ON a.transactionid = r.xmax WHERE ` + onPage + `))
+			SELECT key FROM fencelock_rows r JOIN pg_locks a ON a.transactionid = r.xmax
+			WHERE ` + isCandidate + `))
 	FOR UPDATE SKIP LOCKED
 ), fences AS (
 	DELETE FROM fencelock_fences WHERE key = ANY (ARRAY( -- only those that have admitted no token
@@ -33,7 +35,7 @@ WITH page (last) AS MATERIALIZED (
 ), counters AS (
 	DELETE FROM fencelock_locks l USING old WHERE l.key = old.key RETURNING l.key
 )
-SELECT (SELECT count(*) FROM counters), (SELECT encode(last, 'hex') FROM page)`
+SELECT (SELECT count(*) FROM counters), ` + endOfPage
 
 const unusedForAWeek Statement = `token < (extract(epoch FROM clock_timestamp() - interval '168 hours') * 1000000)::bigint
 		AND (owner IS NULL OR expires_at <= clock_timestamp())`
@@ -41,18 +43,27 @@ const unusedForAWeek Statement = `token < (extract(epoch FROM clock_timestamp() 
 // pruneRows does the same for the rows of NewRow. It deletes those that have no counter, and counts
 // none.
 const pruneRows Statement = `
-WITH page (last) AS MATERIALIZED (
-	SELECT key FROM fencelock_rows WHERE key > decode($1::text, 'hex') ORDER BY key OFFSET 999 LIMIT 1
+WITH page AS MATERIALIZED (
+	SELECT key, (SELECT true FROM fencelock_locks l WHERE l.key = r.key) IS NULL AS candidate
+	FROM fencelock_rows r ` + nextPage + `
 ), unused AS MATERIALIZED (
 	SELECT r.key FROM fencelock_rows r
-	WHERE ` + onPage + ` AND NOT EXISTS (SELECT FROM fencelock_locks l WHERE l.key = r.key)
+	WHERE ` + isCandidate + `
 	FOR UPDATE OF r SKIP LOCKED -- a row that is locked is in use
 ), deleted AS (
 	DELETE FROM fencelock_rows r USING unused WHERE r.key = unused.key
 )
-SELECT 0::bigint, (SELECT encode(last, 'hex') FROM page)`
+SELECT 0::bigint, ` + endOfPage
 
-const onPage Statement = `key > decode($1::text, 'hex') AND key <= coalesce((SELECT last FROM page), decode(repeat('ff', 32), 'hex'))`
+// A statement first reads a page without locking it, and then looks up each candidate by its key.
+// For a range of keys, the planner would expect a fixed share of the table. From about two million
+// rows on, it would then use JIT compilation for each page, which takes longer than the work.
+const nextPage Statement = `WHERE key > decode($1::text, 'hex') ORDER BY key LIMIT 1000`
+
+const isCandidate Statement = `key = ANY (ARRAY(SELECT key FROM page WHERE candidate))`
+
+// endOfPage is null unless the page is full.
+const endOfPage Statement = `(SELECT encode(key, 'hex') FROM page ORDER BY key OFFSET 999)`
 
 // pruneQueues forgets the ends of the queues. At worst, somebody who comes now overtakes those who
 // are waiting.
