@@ -15,6 +15,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/mem"
+	"github.com/fencelock/fencelock/schedule"
 )
 
 // With a period of a minute, the margin is 6 s.
@@ -277,4 +278,20 @@ func TestSeededFaultsRepeatNoSlotAndHideNoLoss(t *testing.T) {
 			})
 		})
 	}
+}
+
+// On MySQL, thousands of jobs that are due at once can keep the default pool busy for that long.
+func TestAClaimThatOutlastsTheMarginNamesPoolSize(t *testing.T) {
+	inFleet(t, minute, func(f *fleet) {
+		err := f.run(f.distant(2*margin), 1, 0, nil)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, "PoolSize")
+
+		ctx, cancel := context.WithDeadline(f.t.Context(), f.due(2).Add(second))
+		defer cancel()
+		err = schedule.Run(ctx, f.distant(2*margin), "report", f.due(2), f.due(3), f.job(nil))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NotContains(t, err.Error(), "PoolSize", "the caller's own deadline has passed")
+		require.Empty(t, f.ran)
+	})
 }

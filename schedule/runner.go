@@ -61,6 +61,10 @@ func (r *runner) claim(ctx context.Context, s slot) (won bool, err error) {
 	if errors.Is(err, fencelock.ErrHeld) {
 		return false, r.settings.check(s) // the server has chosen its TTL by now
 	}
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the margin is over
+		return false, fmt.Errorf("%w; if the server is up, too many jobs may be due at once; "+
+			"with OpenLease of a SQL package, raise PoolSize", err)
+	}
 	if err != nil {
 		return false, err
 	}
