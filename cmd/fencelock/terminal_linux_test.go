@@ -329,6 +329,14 @@ func TestAnUploadUnderNohupFinishesAfterTheTerminalHasClosed(t *testing.T) {
 	}
 }
 
+// timeout has a process group of its own, which no HUP of the terminal would reach.
+func TestAnUploadUnderTimeoutFinishesAfterTheTerminalHasClosed(t *testing.T) {
+	t.Parallel()
+	u := startUpload(t, `exec "$@"`, `nohup="timeout 600"`)
+	require.NoError(t, u.keys.Close())
+	u.requireFinishes()
+}
+
 func TestAnUploadFinishesAfterAHUPWhileTheTerminalIsOpen(t *testing.T) {
 	t.Parallel()
 	u := startUpload(t, `exec "$@"`, "nohup=")
