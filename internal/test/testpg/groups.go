@@ -107,8 +107,8 @@ func failGroup(r *relay, n int, f fault, giveUp func()) *atomic.Int64 {
 	return &groups
 }
 
-// failGroupWithMinHold gives the fault to the first shared statement of a burst of releases. The hold
-// outlasts the TTL, so each row shows whether the server has learnt of it.
+// failGroupWithMinHold gives the fault to the first shared statement of a burst of releases. The
+// hold outlasts the TTL, so each row shows whether the server has learnt of it.
 func failGroupWithMinHold(t *testing.T, open Open, f fault) {
 	db := newDatabase(t)
 	r := newRelay(t, db.Addr())

@@ -11,8 +11,8 @@ import (
 	"github.com/fencelock/fencelock/pg"
 )
 
-// coldAndWarm calls test with a new connection, and with one on which a client may have prepared its
-// statements.
+// coldAndWarm calls test with a new connection, and with one on which a client may have prepared
+// its statements.
 func (c Client) coldAndWarm(t *testing.T, db *testserver.Postgres, test func(WithFence)) {
 	for _, calls := range []int{0, 2} {
 		with := c.open(t, db.URL())

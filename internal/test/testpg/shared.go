@@ -116,7 +116,7 @@ func (x txLocks) readersOnThreePools(t *testing.T) {
 	}
 }
 
-// The job has a shared lock on a catalog, and an exclusive one on an item, whose token is always new.
+// The job has a shared lock on a catalog, and an exclusive one on an item, whose token is new.
 func (x txLocks) anExclusiveNameIsNotCommittedFirst(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
