@@ -91,8 +91,8 @@ func runGuard(args []string) int {
 	if g.status.Signal() == unix.SIGHUP {
 		g.interrupted = true
 		// A terminal sends its HUP only to the session's leader, which under "ssh -t" is fencelock.
-		// Without us, it would then hit the program's group. A leftover that it would spare is meant
-		// to finish, and --linger would stop that one with the others.
+		// Without us, the HUP would then reach the program's group. A leftover that ignores HUP, or
+		// is outside that group, is meant to finish. --linger would stop it with the others.
 		spared := func(q process) bool { return q.detached || q.group != g.group() }
 		if terminal.isClosed() && !slices.ContainsFunc(g.leftovers(), spared) {
 			g.abandoned = true
