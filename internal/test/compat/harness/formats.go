@@ -4,7 +4,7 @@ import "slices"
 
 // LastRelease is the commit or tag whose processes may run beside those of the present code.
 // scripts/last-release reads this line.
-const LastRelease = "66b2c17f"
+const LastRelease = "e2ab0ccc"
 
 // Format is a storage format, and the name of the folder with its fixtures.
 type Format string
