@@ -87,3 +87,16 @@ func TestTheExampleOfWithTxLockDoesNotSellWhatACheckoutHasTaken(t *testing.T) {
 	})
 	require.Equal(t, "sold out\n", testlock.Printed(t, ExampleWithTxLock))
 }
+
+// An open transaction has added a line that refers to the mug.
+func TestTheExampleOfWithTxLockDoesNotWaitForAForeignKey(t *testing.T) {
+	db := database(t)
+	t.Setenv("DATABASE_URL", db.URL())
+	db.Exec("CREATE TABLE stock (item varchar(9) PRIMARY KEY, units int)")
+	db.Exec("CREATE TABLE lines (item varchar(9) REFERENCES stock)")
+	db.Exec("INSERT INTO stock VALUES ('mug', 1)")
+	db.Exec("GRANT ALL ON stock, lines TO PUBLIC")
+	_, err := begin(t, connect(t, db.URL())).Exec(t.Context(), "INSERT INTO lines VALUES ('mug')")
+	require.NoError(t, err)
+	require.Equal(t, "sold\n", testlock.Printed(t, ExampleWithTxLock))
+}
