@@ -88,9 +88,26 @@ func TestPruneDoesNotWaitForARunningFence(t *testing.T) {
 			defer cancel()
 			n, err := mysql.Prune(ctx, dial(t, s.DSN(), asPruner(t, s)))
 			require.NoError(t, err)
-			require.EqualValues(t, 2, n)
+			require.EqualValues(t, 1+earlierJobs, n, "the counter of a skipped record stays")
 			require.NoError(t, holder.Commit())
 			require.Equal(t, []string{"2"}, s.Strings("SELECT claimed FROM fencelock_fences"))
 		})
 	}
+}
+
+func TestALaterPruneFindsARecordThatWasLocked(t *testing.T) {
+	t.Parallel()
+	s := database(t)
+	db := dial(t, s.DSN())
+	require.NoError(t, mysql.WithTxLock(long(t), db, "x", nothing))
+	s.Exec("UPDATE fencelock_locks SET token = 1, expires_at = 1")
+	reader := beginToLock(t, db)
+	_, err := reader.ExecContext(long(t), "SELECT 1 FROM fencelock_fences LOCK IN SHARE MODE")
+	require.NoError(t, err)
+	_, err = mysql.Prune(long(t), db)
+	require.NoError(t, err)
+	require.NoError(t, reader.Commit())
+	_, err = mysql.Prune(long(t), db)
+	require.NoError(t, err)
+	require.Empty(t, s.Strings("SELECT name FROM fencelock_fences"))
 }
