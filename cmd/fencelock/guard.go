@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -38,16 +39,18 @@ type guard struct {
 	socket *os.File
 	grace  time.Duration
 
-	orders   <-chan order     // from fencelock
-	children <-chan child     // nil when none is left
-	kill     <-chan time.Time // fires when the time of --grace is over
-	expiry   <-chan time.Time // fires when the lock expires, as far as fencelock has told us
+	orders <-chan order     // from fencelock
+	ends   <-chan os.Signal // a child may have ended
+	kill   <-chan time.Time // fires when the time of --grace is over
+	expiry <-chan time.Time // fires when the lock expires, as far as fencelock has told us
 
 	paused []int     // the processes that we have frozen at expiry
 	nameAt time.Time // when fencelock gets the names of the leftovers
 	named  bool      // it has them
 	killed bool      // the job has had its KILL
 	lost   bool      // the lock is gone
+
+	childless bool // the kernel says that no child is left
 
 	// abandoned is set by TERM or HUP to the group, as from timeout, and by a closed terminal.
 	// Without us, that would hit every pipeline, and nobody may be left to send a further signal.
@@ -72,6 +75,8 @@ func runGuard(args []string) int {
 	adoptOrphans()
 	terminal := openTerminal()
 	catch(terminal) // the guard must outlive the program
+	ends := make(chan os.Signal, 1)
+	signal.Notify(ends, unix.SIGCHLD)
 	p, err := startProgram(args[2:], !terminal.exists())
 	if err != nil {
 		_, _ = socket.WriteString(cannotStart + err.Error() + endOfMessage)
@@ -81,7 +86,7 @@ func runGuard(args []string) int {
 	// The guard must also keep its deadline when the terminal stops our group. We say so only now,
 	// because the program has to inherit what the shell has set for these signals.
 	signal.Ignore(unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU)
-	g := &guard{program: p, socket: socket, grace: grace, orders: readOrders(socket), children: reapAll()}
+	g := &guard{program: p, socket: socket, grace: grace, orders: readOrders(socket), ends: ends}
 	for !g.hasEnded && !g.givesUp() {
 		g.handleEvent(nil)
 	}
@@ -116,10 +121,10 @@ func (g *guard) awaitLeftovers() {
 	g.nameAt = time.Now().Add(quietWait)
 	endedByItself := !g.interrupted
 	for g.handleEvents(minPoll); !g.givesUp(); g.handleEvents(minPoll) {
-		if g.children == nil && g.mayLeaveDaemons { // the usual case needs no look at all processes
+		if g.childless && g.mayLeaveDaemons { // the usual case needs no look at all processes
 			return
 		}
-		left := g.leftovers()
+		left := g.members()
 		if len(left) == 0 {
 			return
 		}
@@ -153,7 +158,7 @@ func (g *guard) givesUp() bool { return g.killed && g.lost }
 
 // handleEvents handles events for the time d, or until there is nothing to wait for.
 func (g *guard) handleEvents(d time.Duration) {
-	for end := time.Now().Add(d); time.Now().Before(end) && g.children != nil && !g.givesUp(); {
+	for end := time.Now().Add(d); time.Now().Before(end) && !g.childless && !g.givesUp(); {
 		g.handleEvent(time.After(time.Until(end)))
 	}
 }
@@ -169,12 +174,8 @@ func (g *guard) handleEvent(timeout <-chan time.Time) {
 			g.lost = true
 			g.killAll()
 		}
-	case c, open := <-g.children:
-		if open {
-			g.childEnded(c)
-		} else {
-			g.children = nil
-		}
+	case <-g.ends:
+		g.collect()
 	case <-g.expiry:
 		if !g.lost { // otherwise the job has its time of --grace
 			g.paused = freeze(g.members)
@@ -182,6 +183,19 @@ func (g *guard) handleEvent(timeout <-chan time.Time) {
 	case <-g.kill:
 		g.killAll()
 	case <-timeout:
+	}
+}
+
+// collect reaps the children that have ended. No other goroutine may do so; see members.
+func (g *guard) collect() {
+	for {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
+		if pid <= 0 {
+			g.childless = errors.Is(err, syscall.ECHILD)
+			return
+		}
+		g.childEnded(pid, status)
 	}
 }
 
@@ -240,7 +254,13 @@ func (g *guard) passOn(s unix.Signal, wholeGroup bool) {
 }
 
 func (g *guard) killAll() {
-	killUntilGone(g.members)
+	remaining := func() []process {
+		g.collect() // without a table of processes, a zombie seems to run
+		return g.members()
+	}
+	if killUntilGone(remaining); len(remaining()) > 0 {
+		g.killGroup()
+	}
 	g.killed = true
 }
 

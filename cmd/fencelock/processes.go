@@ -8,8 +8,6 @@ import (
 	"slices"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // process is a row of the system's table of processes.
@@ -98,38 +96,18 @@ func killUntilGone(all func() []process) {
 	}
 }
 
-// child is a child process that has ended.
-type child struct {
-	pid    int
-	status syscall.WaitStatus
-}
-
-// reapAll collects all children, as process 1 must do for orphans. It closes the channel when none
-// is left.
-func reapAll() <-chan child {
-	children := make(chan child)
-	go func() {
-		defer close(children)
-		for {
-			var status unix.WaitStatus
-			pid, err := unix.Wait4(-1, &status, 0, nil)
-			if err == nil {
-				children <- child{pid, syscall.WaitStatus(status)}
-			} else if !errors.Is(err, unix.EINTR) {
-				return
-			}
-		}
-	}()
-	return children
-}
-
-// reap returns how the child pid ends. It also collects all other children.
+// reap returns how the child pid ends. It also collects all other children, as process 1 must do
+// for orphans.
 func reap(pid int) <-chan syscall.WaitStatus {
 	ended := make(chan syscall.WaitStatus, 1)
 	go func() { // ends with the last child
-		for c := range reapAll() {
-			if c.pid == pid {
-				ended <- c.status
+		for {
+			var status syscall.WaitStatus
+			child, err := syscall.Wait4(-1, &status, 0, nil)
+			if child == pid {
+				ended <- status
+			} else if err != nil && !errors.Is(err, syscall.EINTR) {
+				return
 			}
 		}
 	}()

@@ -91,13 +91,22 @@ func (p *program) group() int {
 	return own
 }
 
-func (p *program) childEnded(c child) {
-	if c.pid == p.pid && !p.hasEnded {
-		p.hasEnded, p.status = true, c.status
+// killGroup reaches the processes that end, and leave a successor, before we have read the table.
+// It spares a group that may have a daemon, as after nohup.
+func (p *program) killGroup() {
+	daemon := func(q process) bool { return p.mayLeaveDaemons && q.detached && q.group == p.pid }
+	if p.ownGroup && !slices.ContainsFunc(descendants(), daemon) {
+		p.signalGroup(unix.SIGKILL)
 	}
-	if c.pid == p.told && !p.stopped {
+}
+
+func (p *program) childEnded(pid int, status syscall.WaitStatus) {
+	if pid == p.pid && !p.hasEnded {
+		p.hasEnded, p.status = true, status
+	}
+	if pid == p.told && !p.stopped {
 		p.told = 0
-		p.terminateHeir(!c.status.Signaled())
+		p.terminateHeir(!status.Signaled())
 	}
 }
 
@@ -110,7 +119,9 @@ func (p *program) stop() {
 	}
 }
 
-// members returns the running processes of the job.
+// members returns the running processes of the job, and our children that we have yet to collect.
+// The table is no snapshot, but none of our children can leave it while we read. So if the result
+// is empty, the job has ended.
 func (p *program) members() []process {
 	table, known := processesBelow()
 	if !known {
@@ -121,7 +132,7 @@ func (p *program) members() []process {
 	for _, q := range table {
 		if daemons[q.parent] || p.isDaemon(q) {
 			daemons[q.pid] = true
-		} else if !q.zombie {
+		} else if !q.zombie || q.isOrphan() {
 			members = append(members, q)
 		}
 	}
@@ -153,13 +164,14 @@ func (p *program) membersWithoutTable() []process {
 	return nil
 }
 
-// leftovers is members with a second look. The table is no snapshot, and misses a process whose
+// leftovers returns the members that run. It looks twice, because the table misses a process whose
 // parent starts it, and ends, while we read.
 func (p *program) leftovers() []process {
-	if members := p.members(); len(members) > 0 {
-		return members
+	ended := func(q process) bool { return q.zombie }
+	if running := slices.DeleteFunc(p.members(), ended); len(running) > 0 {
+		return running
 	}
-	return p.members()
+	return slices.DeleteFunc(p.members(), ended)
 }
 
 // nameOrphans lists the first few orphans for a message, as in "sleep[4711], tee[4712]".
