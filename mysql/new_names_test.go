@@ -229,10 +229,6 @@ func TestANewNameCostsNoMoreRoundTrips(t *testing.T) {
 			return func(name string) { require.NoError(t, g(long(t), db, name, func(*sql.Tx) error { return nil })) }
 		}
 	}
-	txLockOnKnown := int64(7) // with the check of its snapshot
-	if hasSnapshotIsolation(s) {
-		txLockOnKnown = 5
-	}
 	for _, c := range []struct {
 		what           string
 		onNew, onKnown int64 // with the release, or with BeginTx as one and COMMIT
@@ -244,7 +240,7 @@ func TestANewNameCostsNoMoreRoundTrips(t *testing.T) {
 		{"row", 7, 7, locker(mysql.NewRow)}, // and a ping, which is not counted
 		{"tokens", 1, 1, source(mysql.NewTokens)},
 		{"optimistic tokens", 2, 2, source(mysql.NewOptimisticTokens)},
-		{"TxLock", 5, txLockOnKnown, guarded(byTxLock)},
+		{"TxLock", 5, 7, guarded(byTxLock)},
 		{"fence", 3, 5, guarded(byFence)},
 		{"WithFence", 7, 7, guarded(byWithFence)},
 	} {

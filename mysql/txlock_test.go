@@ -4,13 +4,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	driver "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -21,7 +19,7 @@ import (
 )
 
 // onEachKindOfCheck runs test on the server as it is. On MariaDB, it also does so with
-// innodb_snapshot_isolation on, and as if the server did not know that setting.
+// innodb_snapshot_isolation on.
 func onEachKindOfCheck(t *testing.T, test func(t *testing.T, s *testserver.MySQL, db *sql.DB)) {
 	t.Parallel()
 	s, _ := notes(t)
@@ -30,20 +28,30 @@ func onEachKindOfCheck(t *testing.T, test func(t *testing.T, s *testserver.MySQL
 		return
 	}
 	t.Run("setting on", func(t *testing.T) { test(t, s, dial(t, s.DSN(), params("innodb_snapshot_isolation=ON"))) })
-	t.Run("setting unknown", func(t *testing.T) {
-		db, sp := spyOn(t, s.DSN(), params("innodb_snapshot_isolation=OFF"))
-		sp.set(func(_ *spyConn, text string, send func() error) error {
-			if strings.Contains(text, "innodb_snapshot_isolation") {
-				return &driver.MySQLError{Number: 1193, Message: "Unknown system variable"}
-			}
-			return send()
-		})
-		test(t, s, db)
-	})
 }
 
 func hasSnapshotIsolation(s *testserver.MySQL) bool {
 	return len(s.Strings("SHOW VARIABLES LIKE 'innodb_snapshot_isolation'")) > 0
+}
+
+// After SET STATEMENT, MariaDB gives a session the global value if it had the built-in default.
+func TestTxLockLeavesTheSessionItsSnapshotIsolation(t *testing.T) {
+	t.Parallel()
+	s := testserver.StartMySQL(t)
+	if !hasSnapshotIsolation(s) {
+		t.Skip("only MariaDB has that variable")
+	}
+	migrate(t, s)
+	for global, session := range []string{"1", "0"} {
+		s.Exec(fmt.Sprint("SET GLOBAL innodb_snapshot_isolation = ", global))
+		db := dial(t, s.DSN(), params("innodb_snapshot_isolation="+session))
+		tx := beginToLock(t, db)
+		txLock(t, tx, "x")
+		var after string
+		require.NoError(t, tx.QueryRow("SELECT @@innodb_snapshot_isolation").Scan(&after))
+		require.Equal(t, session, after)
+		require.NoError(t, tx.Commit())
+	}
 }
 
 // afterARead returns tx once it has read.
@@ -148,8 +156,8 @@ func TestTxLockAllowsAnEarlyReadThatHidesNoHolder(t *testing.T) {
 	})
 }
 
-// Where the first TxLock takes the snapshot, the second one must notice that.
-func TestASecondTxLockSeesItsLastHolderOrFails(t *testing.T) {
+// The first TxLock takes the snapshot, so the second one must notice that.
+func TestASecondTxLockDoesNotMissItsLastHolder(t *testing.T) {
 	onEachKindOfCheck(t, func(t *testing.T, s *testserver.MySQL, db *sql.DB) {
 		a, b := t.Name()+"a", t.Name()+"b"
 		require.NoError(t, mysql.WithTxLocks(long(t), db, []string{a, b}, nothing))
@@ -158,12 +166,7 @@ func TestASecondTxLockSeesItsLastHolderOrFails(t *testing.T) {
 		txLock(t, tx, a)
 		require.NoError(t, guardByTxLock(long(t), db, b, 0, note("seen")))
 		_, err := mysql.TxLock(long(t), tx, b, readCommitted)
-		if hasSnapshotIsolation(s) && !strings.HasSuffix(t.Name(), "unknown") {
-			require.NoError(t, err)
-			require.Equal(t, 1, countNotes(t, tx))
-		} else {
-			require.ErrorIs(t, err, mysql.ErrReadBefore)
-		}
+		require.ErrorIs(t, err, mysql.ErrReadBefore)
 	})
 }
 

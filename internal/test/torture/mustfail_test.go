@@ -122,9 +122,9 @@ var droppedError = edit{
 // deadlock in the gaps that it locks, and then lose the error.
 var droppedDeadlock = []edit{
 	{
-		"mysql/txlock.go", "	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
+		"mysql/txlock.go", "	token, err := l.issue(ctx, enterCounterSQL)\n",
 		"	_, _ = l.exec(ctx, \"UPDATE $locks SET token = token WHERE lock_key = $key\")\n" +
-			"	token, err := l.issue(ctx, issueIfCurrentSQL)\n",
+			"	token, err := l.issue(ctx, enterCounterSQL)\n",
 	},
 	droppedError,
 }
