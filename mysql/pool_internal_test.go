@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// askedServer counts its queries, and answers each with autocommit and completion_type.
+// askedServer counts its queries, and answers each as it would poolVariablesSQL.
 type askedServer struct {
 	driver.Connector
 	driver.Conn
@@ -36,11 +36,11 @@ func (s *askedServer) QueryContext(context.Context, string, []driver.NamedValue)
 	return variablesRow{}, nil
 }
 
-func (variablesRow) Columns() []string { return make([]string, 2) }
+func (variablesRow) Columns() []string { return make([]string, 3) }
 func (variablesRow) Close() error      { return nil }
 
 func (variablesRow) Next(dest []driver.Value) error {
-	dest[0], dest[1] = "1", "NO_CHAIN"
+	dest[0], dest[1], dest[2] = "1", "NO_CHAIN", "0"
 	return nil
 }
 
