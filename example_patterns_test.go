@@ -83,7 +83,8 @@ func Example_semaphore() {
 	ctx := context.Background()
 	ask := func(context.Context, fencelock.Token) error { return nil }
 
-	err := fencelock.WithLock(ctx, semaphore.New(locker, 20), "geocoder", ask)
+	slots := semaphore.New(locker, 20) // at start-up; share it, as you share the Locker
+	err := fencelock.WithLock(ctx, slots, "geocoder", ask)
 	fmt.Println(err)
 	// Output: <nil>
 }
