@@ -49,12 +49,24 @@ type waiter struct {
 	limited  bool // by the option Wait
 	limit    time.Duration
 	fixedTTL bool
+
+	// A wait that has ended is reported as ErrHeld only if the server has answered. A slot that this
+	// process has, asks for or releases is refused even in an outage, while all others may be free.
+	answered    bool
+	refusedHere bool // about the last attempt
 }
 
 // try asks for each of the slots until it gets one. The Locker repeats an attempt that was neither
 // granted nor refused.
 func (w *waiter) try(ctx context.Context, slots iter.Seq[int]) (fencelock.Lock, error) {
-	return w.tryEach(ctx, w.name, slots, w.locker.Acquire, w.once)
+	return w.tryEach(ctx, w.name, slots, w.acquireSlot, w.once)
+}
+
+func (w *waiter) acquireSlot(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
+	w.refusedHere = false
+	lock, err := w.locker.Acquire(ctx, name, opts...)
+	w.answered = w.answered || errors.Is(err, fencelock.ErrHeld) && !w.refusedHere
+	return lock, err
 }
 
 // wait returns a slot that is held. ctx ends when the time set by Wait is over.
@@ -87,6 +99,7 @@ func (w *waiter) queueAndSearch(ctx context.Context) (fencelock.Lock, error) {
 		search, err = w.acquireSearchLock(ctx)
 	}
 	if search != nil {
+		w.answered = true
 		defer releaseAtEnd(ctx, search)()
 	}
 	if lock != nil || err != nil {
