@@ -31,7 +31,8 @@ const (
 	maxPause    = 100 * time.Millisecond
 	patrolPause = time.Second // of a waiter that does not rely on the holder of the search lock
 	checks      = 3           // how many other slots are checked after each pause, at least
-	maxRounds   = 15          // after so many pauses, poll has checked all slots
+	maxChecks   = 34          // and at most, which is enough for 500 slots
+	maxRounds   = 15          // within these limits, poll checks all slots in so many pauses
 
 	slotsPerExtraTry = 10 // a new caller tries one more slot for so many
 	maxExtraTries    = 16
@@ -137,7 +138,7 @@ func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) 
 // poll checks the slots for which w does not queue, a few after each pause, until it gets one.
 func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
-	size := max(checks, w.n/maxRounds+1)
+	size := min(max(checks, w.n/maxRounds+1), maxChecks)
 	for round := 0; pauses.Sleep(ctx) == nil; round++ {
 		if lock, err := w.try(ctx, w.order.batch(1, size, round)); !errors.Is(err, fencelock.ErrHeld) {
 			return lock, err
