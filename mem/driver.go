@@ -27,6 +27,7 @@ var _ interface {
 	lease.Keeper
 	lease.Sharer
 	lease.Inspector
+	lease.Looker
 } = (*driver)(nil)
 
 // Try acquires the lock if it is free.
@@ -163,6 +164,17 @@ func (d *driver) Undo(ctx context.Context, r lease.Request) error {
 func (d *driver) Status(ctx context.Context, key string) (fencelock.Status, error) {
 	return roundTrip(ctx, d, func(now time.Time) (fencelock.Status, error) {
 		return d.server.statusLocked(key, now), nil
+	})
+}
+
+// Held reports which of the locks somebody has.
+func (d *driver) Held(ctx context.Context, _ string, keys []string) ([]bool, error) {
+	return roundTrip(ctx, d, func(now time.Time) ([]bool, error) {
+		held := make([]bool, len(keys))
+		for i, key := range keys {
+			held[i] = d.server.statusLocked(key, now).Held
+		}
+		return held, nil
 	})
 }
 

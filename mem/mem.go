@@ -39,6 +39,8 @@ var _ interface {
 	fencelock.Lister
 } = (*Locker)(nil)
 
+func init() { option.RegisterLook(func(l *Locker) option.Look { return l.engine.Look() }) }
+
 // New returns a new Locker on s, which behaves like another process. Unlike in other
 // backends, [fencelock.Prefix] is empty by default. So you can pass the names of
 // your locks to the methods of Server as they are.

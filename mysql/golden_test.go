@@ -39,7 +39,8 @@ func TestLeaseStatementsAreThoseOfTheGoldenFile(t *testing.T) {
 		{"enqueueSQL", enqueueSQL, v}, {"readSQL", readSQL, v}, {"renewSQL", renewSQL, v},
 		{"releaseSQL", releaseSQL, v}, {"keepSQL", keepSQL, v}, {"cancelSQL", cancelSQL, v},
 		{"enqueueIfIdleSQL", enqueueIfIdleSQL, v}, {"cancelIfIdleSQL", cancelIfIdleSQL, v},
-		{"shortenSQL", shortenSQL, v}, {"heldSQL", heldSQL, v}, {"unlockedLeasesSQL", unlockedLeasesSQL, v},
+		{"shortenSQL", shortenSQL, v}, {"heldSQL", heldSQL, v}, {"plainlyHeldSQL", plainlyHeldSQL, v},
+		{"unlockedLeasesSQL", unlockedLeasesSQL, v},
 	} {
 		fmt.Fprintf(&got, "\n-- %s\n%s;\n", s.name, names.text(s.sql, s.v))
 	}

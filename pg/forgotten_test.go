@@ -51,6 +51,8 @@ func TestALockerRepeatsAReleaseThatAFailoverHasLost(t *testing.T) {
 	pair.Promote()
 	require.Len(t, pair.Standby.Strings("SELECT FROM fencelock_locks WHERE owner IS NOT NULL"), 8)
 
+	cycle(t, l, "new") // the pool moves on to the new primary
+	require.Equal(t, []string{"tried", "a"}, testlock.NotHeld(t, l, "taken", "tried", "kept", "a"), "a semaphore asks for these")
 	again, err := l.TryAcquire(long(t), "tried")
 	require.NoError(t, err)
 	require.Greater(t, again.Token(), tried.Token())

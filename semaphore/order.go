@@ -43,13 +43,13 @@ func (o order) span(from, to int) iter.Seq[int] {
 	}
 }
 
-// batch yields the size slots that a round of polling checks. Successive rounds cycle through the
-// slots with the indexes in [from, n).
-func (o order) batch(from, size, round int) iter.Seq[int] {
+// batch yields the size slots that a round of polling checks, after done slots in earlier rounds. The
+// rounds cycle through the slots with the indexes in [from, n).
+func (o order) batch(from, size, done int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		n := o.n - from
 		for i := range min(size, n) {
-			if !yield(o.at(from + (round*size+i)%n)) {
+			if !yield(o.at(from + (done+i)%n)) {
 				return
 			}
 		}

@@ -23,7 +23,7 @@ func TestRoundsOfPollingCycleThroughTheOtherSlots(t *testing.T) {
 		o := newOrder(n)
 		var polled []int
 		for round := range n - 1 {
-			polled = slices.AppendSeq(polled, o.batch(1, checks, round))
+			polled = slices.AppendSeq(polled, o.batch(1, checks, round*checks))
 		}
 		require.ElementsMatch(t, slices.Repeat(slices.Collect(o.span(1, n)), min(checks, n-1)), polled)
 	}

@@ -30,7 +30,7 @@ const (
 	minPause    = time.Millisecond
 	maxPause    = 100 * time.Millisecond
 	patrolPause = time.Second // of a waiter that does not rely on the holder of the search lock
-	checks      = 3           // how many other slots are checked after each pause, at least
+	checks      = 3           // how many attempts poll may make after each pause, at least
 	maxChecks   = 34          // and at most, which is enough for 500 slots
 	maxRounds   = 15          // within these limits, poll checks all slots in so many pauses
 
@@ -38,7 +38,7 @@ const (
 	maxExtraTries    = 16
 )
 
-// waiter is one call of Acquire.
+// waiter is one call of Acquire or TryAcquire.
 type waiter struct {
 	*Semaphore
 	name  string
@@ -60,7 +60,7 @@ type waiter struct {
 // try asks for each of the slots until it gets one. The Locker repeats an attempt that was neither
 // granted nor refused.
 func (w *waiter) try(ctx context.Context, slots iter.Seq[int]) (fencelock.Lock, error) {
-	return w.tryEach(ctx, w.name, slots, w.acquireSlot, w.once)
+	return w.tryEach(ctx, slots, w.acquireSlot, w.once)
 }
 
 func (w *waiter) acquireSlot(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
@@ -138,11 +138,20 @@ func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) 
 // poll checks the slots for which w does not queue, a few after each pause, until it gets one.
 func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
-	size := min(max(checks, w.n/maxRounds+1), maxChecks)
-	for round := 0; pauses.Sleep(ctx) == nil; round++ {
-		if lock, err := w.try(ctx, w.order.batch(1, size, round)); !errors.Is(err, fencelock.ErrHeld) {
-			return lock, err
+	share := w.n/maxRounds + 1
+	attempts := min(max(checks, share), maxChecks)
+	for done := 0; pauses.Sleep(ctx) == nil; {
+		size, left := max(share, option.MaxLook), attempts // a look gets much further than the attempts
+		for name := range w.candidates(ctx, w.order.batch(1, size, done)) {
+			if lock, err := w.acquireSlot(ctx, name, w.once...); !errors.Is(err, fencelock.ErrHeld) {
+				return lock, err
+			}
+			if left--; left == 0 {
+				size = attempts // we have checked at least so many
+				break
+			}
 		}
+		done += size
 	}
 	return nil, ctx.Err()
 }
@@ -156,7 +165,7 @@ func (w *waiter) patrol(ctx context.Context) (fencelock.Lock, error) {
 		if patrol, _ := w.patrols.LoadOrStore(w.name, w); patrol != w {
 			continue
 		}
-		if lock, err := w.try(ctx, w.order.batch(0, checks, round)); err == nil {
+		if lock, err := w.try(ctx, w.order.batch(0, checks, round*checks)); err == nil {
 			return lock, nil
 		}
 	}

@@ -1,6 +1,7 @@
 package sqllease
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/fencelock/fencelock/internal/lease"
@@ -34,6 +35,14 @@ func (d *Driver) NoteRelease(r lease.Request) {
 		l.recent, l.older = map[sqlkit.Key]string{}, l.recent
 	}
 	l.recent[name] = r.Attempt
+}
+
+// LastRelease returns the attempt that has last released the key of r, or "".
+func (d *Driver) LastRelease(r lease.Request) string {
+	l, name := &d.released, nameOf(r)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return cmp.Or(l.recent[name], l.older[name])
 }
 
 // hasReleased reports whether the row that was read for a shows a lease that the driver has
