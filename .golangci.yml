@@ -35,6 +35,9 @@ linters:
       - path: examples/(adapters|migrating|mistakes)/ # they unlock as users do
         source: ^\s*(defer|go)\s
         linters: [errcheck]
+      - path: examples/ # what Close cannot clean up expires
+        source: ^\s*defer (locker|conn)\.Close\(
+        linters: [errcheck]
       - path: (^|/)(examples/|example[^/]*_test\.go$) # code that users copy calls every error err
         text: "^shadow:"
         linters: [govet]

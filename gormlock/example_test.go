@@ -2,53 +2,40 @@ package gormlock_test
 
 import (
 	"context"
-	"database/sql"
 	"log"
 	"os"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/gormlock"
-	"github.com/fencelock/fencelock/pg/pgsql"
-	"github.com/fencelock/fencelock/sqldial"
+	"github.com/fencelock/fencelock/pg"
 )
 
-// One connector serves GORM and the Locker. On MySQL, take it from the driver's NewConnector, as
-// docs/mysql.md does, and call mysql.OpenLease.
+// On MySQL, call mysqldsn.Open, and pass its *sql.DB to GORM's driver.
 func Example() {
 	ctx := context.Background()
-	config, err := pgx.ParseConfig(os.Getenv("DATABASE_URL"))
+	locker, pool, err := pg.Open(os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	config.DialFunc, config.ConnectTimeout = sqldial.Dialer{}.DialContext, 8*time.Second
-	connector := stdlib.GetConnector(*config)
-	pool := sql.OpenDB(connector)
 	defer pool.Close()
-	pool.SetMaxOpenConns(8) // to size it, see docs/reference.md#the-size-of-your-pool
-	pool.SetMaxIdleConns(8)
+	defer locker.Close(context.Background())
+	conn := stdlib.OpenDB(*pool.Config().ConnConfig) // pool itself opens no connection
+	defer conn.Close()
+	conn.SetMaxOpenConns(8) // to size it, see docs/reference.md#the-size-of-your-pool
+	conn.SetMaxIdleConns(8)
 	// Without QueryFields, a prepared SELECT * fails once when the next release adds a column.
-	db, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}), &gorm.Config{QueryFields: true})
+	db, err := gorm.Open(postgres.New(postgres.Config{Conn: conn}), &gorm.Config{QueryFields: true})
 	if err != nil {
 		log.Fatal(err)
 	}
 	if err = gormlock.Migrate(ctx, db); err != nil {
 		log.Fatal(err)
 	}
-	locker, err := pgsql.OpenLease(connector, fencelock.TTL(45*time.Second))
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer func() {
-		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		defer cancel()
-		_ = locker.Close(closing) // what it cannot clean up expires
-	}()
 
 	type Invoice struct{ ID, Total int64 }
 	migrate := func(ctx context.Context, _ fencelock.Token) error {

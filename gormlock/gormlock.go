@@ -13,7 +13,7 @@
 //
 // Use [WithTxLock] if every job on the data does all of its reading and writing in one transaction,
 // and calls no other service. Otherwise use [fencelock.WithLock] and [WithFence] for all of those
-// jobs. The package's example opens a Locker and GORM with one connector.
+// jobs. The package's example opens a Locker and GORM from one URL.
 //
 // The locks, rules, errors and options are those of your database's package, such as
 // [pgsql.Isolation] or [mysql.ErrCommitUnknown]. In addition:

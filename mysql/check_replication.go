@@ -14,7 +14,7 @@ func (c *checker) readOnly(ctx context.Context) (checkup.Answer, error) {
 	for _, name := range []string{"read_only", "innodb_read_only"} {
 		if isOn(c.variables[name]) {
 			return checkup.Failure(name+" is on, so this is probably a replica: locks fail, or the primary does not know them",
-				"connect to the primary, and set rejectReadOnly=true in the DSN or URL").SkipTrial().EndSurvey(), nil
+				"connect to the primary").SkipTrial().EndSurvey(), nil
 		}
 	}
 	for _, name := range []string{"transaction_read_only", "tx_read_only"} {

@@ -21,6 +21,7 @@ func TestExamples(t *testing.T) {
 	db.Exec("CREATE TABLE documents (id int PRIMARY KEY, title text, fence_token bigint NOT NULL DEFAULT 0)")
 	db.Exec("GRANT ALL ON stock, invoices, documents TO PUBLIC")
 
+	require.Regexp(t, `^working with token \d+\n$`, testlock.Printed(t, ExampleOpen))
 	require.Regexp(t, `^working with token \d+\n$`, testlock.Printed(t, ExampleOpenLease))
 	require.Regexp(t, `^working with token \d+\n$`, testlock.Printed(t, ExampleNewLease))
 	require.Regexp(t, `^working on job/\d\n$`, testlock.Printed(t, ExampleLocker_TryAny))

@@ -14,7 +14,6 @@ import (
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/pg"
 	"github.com/fencelock/fencelock/schedule"
-	"github.com/fencelock/fencelock/sqldial"
 )
 
 // A job that must not be lost runs each minute, and does every day that its table lacks. It stores
@@ -35,25 +34,12 @@ import (
 func ExampleEvery_catchUp() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	config, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
-	if err != nil {
-		log.Print(err)
-		return
-	}
-	config.ConnConfig.DialFunc = sqldial.Dialer{}.DialContext // gives up on a vanished host
-	config.ConnConfig.ConnectTimeout = 8 * time.Second
-	config.MaxConns = 8
-	pool, err := pgxpool.NewWithConfig(ctx, config)
+	locker, pool, err := pg.Open(os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Print(err)
 		return
 	}
 	defer pool.Close()
-	locker, err := pg.OpenLease(pool.Config(), fencelock.TTL(45*time.Second))
-	if err != nil {
-		log.Print(err)
-		return
-	}
 	defer func() {
 		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()

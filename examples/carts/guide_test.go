@@ -82,8 +82,12 @@ func newDatabase(t *testing.T, settings ...string) database {
 
 func (db database) items() []string { return db.Strings("SELECT * FROM items ORDER BY 1, 2") }
 
-// openRedis is the guide's replacement for the call of pg.OpenLease.
+// openRedis is the guide's replacement for the call of pg.Open.
 const openRedis = `
+_, pool, err := pg.Open(os.Getenv("DATABASE_URL"))
+if err != nil {
+	return err
+}
 client := redis.NewClient(&goredis.Options{Addr: os.Getenv("REDIS_ADDR")})
 locker, err := redis.New(client, fencelock.TTL(45*time.Second),
 	fencelock.Observe(metrics.Observe), fencelock.Observe(slogobserver.New(slog.Default())))
@@ -134,9 +138,9 @@ func pausingMain(t *testing.T) string {
 // buildOnRedis follows the guide's last section.
 func buildOnRedis(t *testing.T) (dir string) {
 	source := pausingMain(t)
-	openLease := regexp.MustCompile(`\tlocker, err := pg.OpenLease.*\n.*\n`).FindString(source)
-	require.NotEmpty(t, openLease)
-	source = replace(t, source, openLease, openRedis)
+	open := regexp.MustCompile(`\tlocker, pool, err := pg.Open.*\n.*\n`).FindString(source)
+	require.NotEmpty(t, open)
+	source = replace(t, source, open, openRedis)
 	source = replace(t, source, "import (\n", `import (
 		"github.com/fencelock/fencelock/redis"
 		goredis "github.com/redis/go-redis/v9"

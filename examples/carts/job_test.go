@@ -59,8 +59,8 @@ func discounted(_ context.Context, total int64) (int64, error) { return 1000 - t
 // openShop returns a shop on a new database, with locks in memory.
 func openShop(t *testing.T) (shop, database) {
 	db := newDatabase(t)
-	pool, err := openPool(t.Context(), db.URL())
-	require.NoError(t, err)
+	unused, pool, err := pg.Open(db.URL())
+	testlock.Open(t, unused, err)
 	t.Cleanup(pool.Close)
 	require.NoError(t, pg.Migrate(t.Context(), pool))
 	locker := patient(memLocker(t, mem.NewServer()))

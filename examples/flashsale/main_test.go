@@ -129,8 +129,8 @@ func TestAfterSIGTERMEachBuyerWhoHasACouponGetsAnAnswer(t *testing.T) {
 func TestABadSetUpEndsTheProgramWithItsCause(t *testing.T) {
 	for want, cmd := range map[string]*exec.Cmd{
 		"set DATABASE_URL":        command(t, "DATABASE_URL="),
-		"DATABASE_URL: cannot":    command(t, "DATABASE_URL=postgres://%"),
-		"MYSQL_DSN: invalid":      command(t, "MYSQL_DSN=shop"),
+		"percent-encoded":         command(t, "DATABASE_URL=postgres://%"),
+		"missing the slash":       command(t, "MYSQL_DSN=shop"),
 		`unexpected argument "7"`: command(t, "DATABASE_URL=", "7"),
 	} {
 		out, err := cmd.CombinedOutput()

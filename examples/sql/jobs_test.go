@@ -115,16 +115,6 @@ func skipIfShort(t *testing.T) {
 	}
 }
 
-func TestGrantCouponSurvivesEveryPause(t *testing.T) {
-	t.Parallel()
-	d := postgresWith(t, "CREATE TABLE coupons (customer bigint NOT NULL)")
-	const oneLeft = "DELETE FROM coupons; INSERT INTO coupons VALUES (7), (7)"
-	d.run(t, oneLeft, "SELECT count(*) FROM coupons",
-		d.onPool(func(ctx context.Context, pool *pgxpool.Pool, _ fencelock.Locker) error {
-			return grantCoupon(ctx, pool, 7)
-		}))
-}
-
 const (
 	noCart    = "DELETE FROM carts"
 	emptyCart = noCart + "; INSERT INTO carts VALUES (7, 0)"

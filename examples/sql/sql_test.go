@@ -18,6 +18,7 @@ import (
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/mysql"
+	"github.com/fencelock/fencelock/mysql/mysqldsn"
 	"github.com/fencelock/fencelock/pg"
 )
 
@@ -170,12 +171,11 @@ func TestTheGrantsAndTheDSNOfTheMySQLPageSuffice(t *testing.T) {
 	}
 	defer server.Exec("DROP USER " + ours.DBName)
 
-	db, err := sql.Open("mysql", rename.Replace(exampleDSN))
+	locker, db, err := mysqldsn.Open(rename.Replace(exampleDSN))
 	require.NoError(t, err)
 	defer db.Close()
-	locker, err := mysql.NewLease(db)
-	require.NoError(t, err)
 	defer locker.Close(ctx)
+	require.NoError(t, mysql.Migrate(ctx, db))
 	require.NoError(t, addToCartMySQL(ctx, db, locker, 17, costs(100)))
 	require.Equal(t, []string{"100"}, server.Strings("SELECT total FROM carts"))
 	require.NoError(t, addToInvoiceMySQL(ctx, db, 17, 1))

@@ -24,6 +24,8 @@ const module = "github.com/fencelock/fencelock"
 type client struct {
 	module string
 	brings []string // the modules that it depends on
+
+	buildsOn []string // the other entries of backends that the backend may import
 }
 
 var goRedis = client{
@@ -47,6 +49,12 @@ var backends = map[string]client{
 			"github.com/jackc/pgpassfile", "github.com/jackc/pgservicefile", "github.com/jackc/puddle/v2",
 			"golang.org/x/sync", "golang.org/x/text",
 		},
+		buildsOn: []string{"sqldial"},
+	},
+	"mysql/mysqldsn": {
+		module:   "github.com/go-sql-driver/mysql",
+		brings:   []string{"filippo.io/edwards25519"},
+		buildsOn: []string{"mysql", "sqldial"},
 	},
 	"etcd": {
 		module: "go.etcd.io/etcd/client/v3",
@@ -60,7 +68,7 @@ var backends = map[string]client{
 	},
 	"zk": {module: "github.com/go-zookeeper/zk"},
 
-	"sqldial": {brings: []string{"golang.org/x/sys"}}, // no backend, but it has the same rules
+	"sqldial": {}, // no backend, but it has the same rules
 }
 
 // notBackends lists the other packages that users can import. Apart from fencelock itself, they import
@@ -196,6 +204,7 @@ func TestBackendsImportOnlyTheirOwnClient(t *testing.T) {
 	packages := list(t)
 	for name, client := range backends {
 		own, modules := dependencies(t, packages, module+"/"+name)
+		own = without(own, client.buildsOn...)
 		for other := range backends {
 			if other != "cas" && slices.Contains(own, other) { // cas is there to be built on
 				t.Errorf("%s imports another backend: %s", name, other)
@@ -217,7 +226,7 @@ func TestBackendsImportOnlyTheirOwnClient(t *testing.T) {
 // dependencies. No other package may import that library.
 func TestDependenciesOfTheCommand(t *testing.T) {
 	packages := list(t)
-	allowed := []string{"github.com/urfave/cli/v3", "github.com/go-sql-driver/mysql", "filippo.io/edwards25519"}
+	allowed := []string{"github.com/urfave/cli/v3"}
 	for _, c := range backends {
 		allowed = append(append(allowed, c.module), c.brings...)
 	}

@@ -74,11 +74,11 @@ var slowSetUps = map[string]func(*testing.T, *slowLinks) (fencelock.Locker, time
 		server := testserver.StartPostgres(t)
 		server.RequireLogin()
 		url := server.Via(links.to(t, server.Addr())) + "&target_session_attrs=read-write"
-		locker, pool, err := openPostgres(t.Context(), url)
+		locker, pool, err := pg.Open(url)
 		require.NoError(t, err)
 		t.Cleanup(pool.Close)
 		require.NoError(t, pg.Migrate(testlock.Bulk(t), pool))
-		return testlock.Open(t, locker, err), postgresTTL
+		return testlock.Open(t, locker, err), sqlTTL
 	},
 	"pg.NewAdvisory": func(t *testing.T, links *slowLinks) (fencelock.Locker, time.Duration) {
 		server := testserver.StartPostgres(t)
@@ -87,8 +87,8 @@ var slowSetUps = map[string]func(*testing.T, *slowLinks) (fencelock.Locker, time
 		require.NoError(t, err)
 		t.Cleanup(pool.Close)
 		require.NoError(t, pg.Migrate(testlock.Bulk(t), pool))
-		locker, err := pg.NewAdvisory(pool, fencelock.TTL(postgresTTL))
-		return testlock.Open(t, locker, err), postgresTTL
+		locker, err := pg.NewAdvisory(pool, fencelock.TTL(sqlTTL))
+		return testlock.Open(t, locker, err), sqlTTL
 	},
 	"mysql.NewAdvisory": func(t *testing.T, links *slowLinks) (fencelock.Locker, time.Duration) {
 		server := testserver.StartMySQL(t)
@@ -96,8 +96,8 @@ var slowSetUps = map[string]func(*testing.T, *slowLinks) (fencelock.Locker, time
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = db.Close() })
 		require.NoError(t, mysql.Migrate(testlock.Bulk(t), db))
-		locker, err := mysql.NewAdvisory(db, fencelock.TTL(mysqlTTL))
-		return testlock.Open(t, locker, err), mysqlTTL
+		locker, err := mysql.NewAdvisory(db, fencelock.TTL(sqlTTL))
+		return testlock.Open(t, locker, err), sqlTTL
 	},
 }
 

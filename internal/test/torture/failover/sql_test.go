@@ -7,7 +7,6 @@ import (
 	"database/sql"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,10 +20,14 @@ import (
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/mysql"
+	"github.com/fencelock/fencelock/mysql/mysqldsn"
 	"github.com/fencelock/fencelock/pg"
 )
 
-const createCounter = "CREATE TABLE counter AS SELECT 0 AS n"
+const (
+	createCounter = "CREATE TABLE counter AS SELECT 0 AS n"
+	sqlTTL        = 45 * time.Second // the default of Open
+)
 
 // formerPrimary stays down when its host returns, because it may have commits that its successor
 // lacks.
@@ -69,13 +72,13 @@ func TestPostgreSQL(t *testing.T) {
 		promote:     pair.Promote,
 		on:          url + "&connect_timeout=2",
 		keepsCounts: true,
-		ttl:         postgresTTL,
+		ttl:         sqlTTL,
 	}.run(t)
 }
 
 // onPostgres opens all connections of both pools, so that they die with the host.
 func onPostgres(t *testing.T, url string) (fencelock.Locker, increment) {
-	locker, pool, err := openPostgres(t.Context(), url)
+	locker, pool, err := pg.Open(url)
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	for range pool.Stat().MaxConns() {
@@ -101,6 +104,7 @@ func onPostgres(t *testing.T, url string) (fencelock.Locker, increment) {
 // New connections follow the promotion, as they do behind a DNS name.
 func TestMariaDB(t *testing.T) {
 	inNamespace(t)
+	require.NoError(t, sqldriver.SetLogger(&sqldriver.NopLogger{})) // or it logs each dead connection
 	primary := testserver.StartMySQL(t, "--log-bin=binlog", "--server-id=1")
 	if !primary.IsMariaDB() {
 		t.Skip("MySQL has other names for the settings of its replication")
@@ -109,8 +113,6 @@ func TestMariaDB(t *testing.T) {
 		"--rpl-semi-sync-slave-kill-conn-timeout=1") // STOP REPLICA dials the primary for that long
 	primary.Exec("SET GLOBAL rpl_semi_sync_master_timeout = 600000")
 	primary.Exec("SET GLOBAL rpl_semi_sync_master_enabled = ON")
-	var writer atomic.Pointer[testserver.MySQL]
-	writer.Store(primary)
 	db, err := sql.Open("mysql", primary.DSN())
 	require.NoError(t, err)
 	require.NoError(t, mysql.Migrate(testlock.Bulk(t), db))
@@ -118,35 +120,26 @@ func TestMariaDB(t *testing.T) {
 	primary.Exec(createCounter)
 	pointName(t, primary)
 	setUp{
-		connect: func() (fencelock.Locker, increment) { return onMariaDB(t, writer.Load) },
+		connect: func() (fencelock.Locker, increment) { return onMariaDB(t, primary.Via(name+":3306")) },
 		host:    func() []server { return []server{formerPrimary{primary}} },
 		on:      "mysql://fencelock@" + name + "/fencelock",
 		promote: func() {
 			require.Eventually(t, func() bool {
 				status, _ := replica.Try("SHOW REPLICA STATUS")
 				return strings.Contains(strings.Join(status, ""), "has read all relay log")
-			}, mysqlTTL, 100*time.Millisecond)
+			}, sqlTTL, 100*time.Millisecond)
 			replica.Exec("STOP REPLICA")
 			replica.Exec("SET GLOBAL read_only = OFF")
-			writer.Store(replica)
 			pointName(t, replica)
 		},
 		keepsCounts: true,
-		ttl:         mysqlTTL,
+		ttl:         sqlTTL,
 	}.run(t)
 }
 
 // onMariaDB opens all connections of both pools, so that they die with the host.
-func onMariaDB(t *testing.T, writer func() *testserver.MySQL) (fencelock.Locker, increment) {
-	config, err := sqldriver.ParseDSN(writer().DSN())
-	require.NoError(t, err)
-	config.Logger = &sqldriver.NopLogger{}
-	resolve := sqldriver.BeforeConnect(func(_ context.Context, c *sqldriver.Config) error {
-		c.Addr = writer().Addr()
-		return nil
-	})
-	require.NoError(t, config.Apply(resolve))
-	locker, db, err := openMySQL(config)
+func onMariaDB(t *testing.T, dsn string) (fencelock.Locker, increment) {
+	locker, db, err := mysqldsn.Open(dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	for range db.Stats().MaxOpenConnections {

@@ -1,17 +1,41 @@
-package sql
+package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"os"
 	"time"
-
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/pg"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 )
+
+func main() {
+	if err := run(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context) error {
+	locker, pool, err := pg.Open(os.Getenv("DATABASE_URL")) // the Locker is for WithLock
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	defer locker.Close(context.Background())
+	if err = pg.Migrate(ctx, pool); err != nil { // creates fencelock's tables
+		return err
+	}
+	const create = `CREATE TABLE IF NOT EXISTS coupons (customer bigint NOT NULL)`
+	if _, err = pool.Exec(ctx, create); err != nil {
+		return err
+	}
+	return grantCoupon(ctx, pool, 7)
+}
 
 func grantCoupon(ctx context.Context, pool *pgxpool.Pool, customer int64) error {
 	// Inside the function, use only tx.
