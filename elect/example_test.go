@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/elect"
@@ -48,4 +49,22 @@ func ExampleElection_Run() {
 		log.Fatal(err) // this process has left the election
 	}
 	// Output: scheduling
+}
+
+func ExampleElection_Repeat() {
+	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	dispatch := func(context.Context, fencelock.Token) error {
+		fmt.Println("dispatching") // sends the token with each read and write
+		stop()                     // usually at the end of the program
+		return nil
+	}
+
+	timing := elect.Timing{Interval: time.Second, Timeout: time.Minute}
+	err := elect.New(locker, "dispatcher").Repeat(ctx, timing, dispatch)
+	fmt.Println(err)
+	// Output:
+	// dispatching
+	// <nil>
 }

@@ -21,7 +21,6 @@ import (
 
 func TestMain(m *testing.M) {
 	testserver.RegisterWorker("replica", replica)
-	testserver.RegisterWorker("biller", biller)
 	testserver.Main(m)
 }
 

@@ -1,11 +1,10 @@
-package schedule_test
+package elect_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -13,21 +12,23 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/elect"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/pg"
-	"github.com/fencelock/fencelock/schedule"
 )
 
-var firstBilledDay = time.Date(2027, time.January, 30, 0, 0, 0, 0, time.UTC)
+func init() { testserver.RegisterWorker("biller", biller) }
 
-// billingDatabase has one account, whose fee is 1.
+// billingDatabase has one account, whose fee is 1, and has billed nothing yet. Its today is 29
+// January, the day before the first, until passDays moves that clock.
 func billingDatabase(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 	db := testserver.SharedPostgres(t).NewDatabase(t)
-	pool, err := pgxpool.New(t.Context(), db.URL())
+	config, err := billingConfig(db.URL())
+	require.NoError(t, err)
+	pool, err := pgxpool.NewWithConfig(t.Context(), config)
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	require.NoError(t, pg.Migrate(t.Context(), pool))
@@ -35,53 +36,82 @@ func billingDatabase(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 		CREATE TABLE accounts (id bigint PRIMARY KEY, fee bigint NOT NULL);
 		CREATE TABLE fees (account bigint NOT NULL, day date NOT NULL, amount bigint NOT NULL);
 		CREATE TABLE billed_days (day date PRIMARY KEY);
-		INSERT INTO accounts VALUES (1, 1)`)
+		INSERT INTO billed_days VALUES ('2027-01-29');
+		INSERT INTO accounts VALUES (1, 1);
+		CREATE TABLE clock AS SELECT timestamptz '2027-01-29 23:59Z' AS now;
+		CREATE SCHEMA fake;
+		CREATE FUNCTION fake.now() RETURNS timestamptz LANGUAGE sql AS 'SELECT now FROM clock'`)
 	require.NoError(t, err)
 	return db, pool
+}
+
+// billingConfig lets now() read the table clock. In the session's zone, it is always a day later.
+func billingConfig(url string) (*pgxpool.Config, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	config.ConnConfig.RuntimeParams["search_path"] = "public,fake,pg_catalog"
+	config.ConnConfig.RuntimeParams["timezone"] = "Asia/Tokyo"
+	return config, nil
+}
+
+func passDays(db *testserver.Postgres, n int) {
+	db.Exec(fmt.Sprintf("UPDATE clock SET now = now + interval '%d hours'", 24*n))
 }
 
 // billedDays returns the number of billed days. They must have no gap, and one fee each.
 func billedDays(t *testing.T, pool *pgxpool.Pool) int {
 	var days, span, fees int
 	require.NoError(t, pool.QueryRow(t.Context(), `
-		SELECT count(*), coalesce(max(day) - $1::date + 1, 0), (SELECT count(*) FROM fees)
-		FROM billed_days`, firstBilledDay).Scan(&days, &span, &fees))
+		SELECT count(*) - 1, max(day) - min(day), (SELECT count(*) FROM fees)
+		FROM billed_days`).Scan(&days, &span, &fees))
 	require.Equal(t, span, days, "a day is missing")
 	require.Equal(t, days, fees)
 	return days
 }
 
-func TestTheExampleBillsEachDayOnceIfASlotIsRepeated(t *testing.T) {
-	_, pool := billingDatabase(t)
-	b := billing{pool: pool, firstDay: firstBilledDay}
-	require.NoError(t, b.catchUp(t.Context(), firstBilledDay.Add(-minute), 1))
+// Even steps that share a token cannot bill a day twice, because the primary key refuses that.
+func TestTheExampleBillsEachDueDayOnce(t *testing.T) {
+	db, pool := billingDatabase(t)
+	ctx, b := t.Context(), billing{pool}
+	require.NoError(t, b.billNextDay(ctx, 1))
 	require.Zero(t, billedDays(t, pool))
+	passDays(db, 10)
 	var all sync.WaitGroup
-	for range 30 {
-		all.Go(func() { assert.NoError(t, b.catchUp(t.Context(), firstBilledDay.AddDate(0, 0, 9), 1)) })
+	for range 4 {
+		all.Go(func() {
+			for range 12 {
+				_ = b.billNextDay(ctx, 1)
+			}
+		})
 	}
 	all.Wait()
 	require.Equal(t, 10, billedDays(t, pool))
+}
+
+func TestTheExampleFailsWithoutItsFirstRow(t *testing.T) {
+	db, pool := billingDatabase(t)
+	db.Exec("DELETE FROM billed_days")
+	require.ErrorContains(t, billing{pool}.billNextDay(t.Context(), 1), "NULL")
 }
 
 // Billing runs between the read and the write of a job that locks one account, as a transfer does.
 func TestAJobOnOneAccountUndoesNoFeeOfTheExample(t *testing.T) {
 	db, pool := billingDatabase(t)
 	db.Exec("ALTER TABLE accounts ADD balance bigint NOT NULL DEFAULT 100")
-	ctx, b := t.Context(), billing{pool: pool, firstDay: firstBilledDay}
+	passDays(db, 1)
+	ctx, b := t.Context(), billing{pool}
 	require.NoError(t, pg.WithTxLock(ctx, pool, "accounts/1", func(tx pgx.Tx) error {
 		var balance int64
 		require.NoError(t, tx.QueryRow(ctx, "SELECT balance FROM accounts").Scan(&balance))
-		require.NoError(t, b.catchUp(ctx, firstBilledDay, 1))
+		require.NoError(t, b.billNextDay(ctx, 1))
 		_, err := tx.Exec(ctx, "UPDATE accounts SET balance = $1", balance+10)
 		return err
 	}))
 	const funds = "SELECT balance - (SELECT coalesce(sum(amount), 0)::int FROM fees) FROM accounts"
 	require.Equal(t, []string{"109"}, db.Strings(funds))
 }
-
-// billingDay is how long a day lasts for a biller.
-const billingDay = 3 * second
 
 // beforeCommit is a tracer that announces each fee, and then keeps its transaction open for a while.
 type beforeCommit struct{ out io.Writer }
@@ -99,18 +129,17 @@ func (b beforeCommit) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, end pgx.Tr
 	}
 }
 
-// biller is a process that runs the example each second. Its arguments are the database's URL, and
-// the Unix time at which the first day begins.
+// biller is a process that runs the example. Its argument is the database's URL.
 func biller(args []string, in io.Reader, out io.Writer) error {
-	config, err := pgxpool.ParseConfig(args[0])
+	lockConfig, err := pgxpool.ParseConfig(args[0])
 	if err != nil {
 		return err
 	}
-	began, err := strconv.ParseInt(args[1], 10, 64)
+	l, err := pg.OpenLease(lockConfig, fencelock.TTL(time.Second))
 	if err != nil {
 		return err
 	}
-	l, err := pg.OpenLease(config.Copy())
+	config, err := billingConfig(args[0])
 	if err != nil {
 		return err
 	}
@@ -122,11 +151,9 @@ func biller(args []string, in io.Reader, out io.Writer) error {
 	defer pool.Close()
 	ctx, shutDown := context.WithCancel(context.Background())
 	go func() { _, _ = io.Copy(io.Discard, in); shutDown() }()
-	job := func(ctx context.Context, slot time.Time, token fencelock.Token) error {
-		slot = firstBilledDay.Add(slot.Sub(time.Unix(began, 0)) * (24 * time.Hour / billingDay))
-		return billing{pool: pool, firstDay: firstBilledDay}.catchUp(ctx, slot, token)
-	}
-	return errors.Join(schedule.Every(ctx, l, "billing", second, job), l.Close(context.Background()))
+	timing := elect.Timing{Interval: 100 * time.Millisecond, Timeout: time.Minute}
+	err = elect.New(l, "billing").Repeat(ctx, timing, billing{pool}.billNextDay)
+	return errors.Join(err, l.Close(context.Background()))
 }
 
 func TestTheExampleBillsEachDayOnceThroughAKillAPauseAndAnOutage(t *testing.T) {
@@ -135,19 +162,18 @@ func TestTheExampleBillsEachDayOnceThroughAKillAPauseAndAnOutage(t *testing.T) {
 	}
 	db, pool := billingDatabase(t)
 	proxy := testserver.NewProxy(t, db.Addr())
-	began := time.Now().Truncate(second)
 	launch := func() *testserver.Worker {
-		return testserver.StartWorker(t, "biller", db.Via(proxy.Addr()), fmt.Sprint(began.Unix()))
+		return testserver.StartWorker(t, "biller", db.Via(proxy.Addr()))
 	}
-	catchUp := func() {
+	awaitDays := func(due int) {
 		t.Helper()
-		due, limit := int(time.Since(began)/billingDay)+1, time.Now().Add(minute)
-		for billedDays(t, pool) < due {
+		for limit := time.Now().Add(time.Minute); billedDays(t, pool) < due; {
 			require.True(t, time.Now().Before(limit), "fewer than %d days are billed", due)
 			time.Sleep(50 * time.Millisecond)
 		}
 	}
 
+	passDays(db, 3)
 	killed := launch()
 	killed.Line()
 	killed.Kill()
@@ -156,18 +182,18 @@ func TestTheExampleBillsEachDayOnceThroughAKillAPauseAndAnOutage(t *testing.T) {
 	paused.Line()
 	paused.Pause()
 	others := []*testserver.Worker{launch(), launch()}
-	time.Sleep(billingDay) // a midnight passes
-	catchUp()
+	awaitDays(3)
 	paused.Resume()
 
 	proxy.Cut()
-	time.Sleep(2 * billingDay) // two midnights pass
-	require.Less(t, billedDays(t, pool), int(time.Since(began)/billingDay)+1)
+	passDays(db, 2)
+	time.Sleep(3 * time.Second) // the lock expires
+	require.Equal(t, 3, billedDays(t, pool))
 	proxy.Heal()
-	catchUp()
+	awaitDays(5)
 
 	for _, w := range append(others, paused) {
 		w.Wait()
 	}
-	t.Logf("%d days are billed once each", billedDays(t, pool))
+	require.Equal(t, 5, billedDays(t, pool))
 }
