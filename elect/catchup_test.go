@@ -16,6 +16,7 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/elect"
+	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/pg"
 )
@@ -162,38 +163,53 @@ func TestTheExampleBillsEachDayOnceThroughAKillAPauseAndAnOutage(t *testing.T) {
 	}
 	db, pool := billingDatabase(t)
 	proxy := testserver.NewProxy(t, db.Addr())
-	launch := func() *testserver.Worker {
-		return testserver.StartWorker(t, "biller", db.Via(proxy.Addr()))
-	}
+	billers{
+		proxy: proxy,
+		launch: func() *testserver.Worker {
+			return testserver.StartWorker(t, "biller", db.Via(proxy.Addr()))
+		},
+		awaitCharge: func(w *testserver.Worker) { w.Line() },
+		passDays:    func(n int) { passDays(db, n) },
+		billedDays:  func() int { return billedDays(t, pool) },
+	}.surviveFaults(t)
+}
+
+// billers are processes that run a catch-up example with a TTL of a second.
+type billers struct {
+	proxy       *testserver.Proxy // between them and the database
+	launch      func() *testserver.Worker
+	awaitCharge func(*testserver.Worker) // returns while its fees are not committed yet
+	passDays    func(n int)
+	billedDays  func() int
+}
+
+func (b billers) surviveFaults(t *testing.T) {
 	awaitDays := func(due int) {
 		t.Helper()
-		for limit := time.Now().Add(time.Minute); billedDays(t, pool) < due; {
-			require.True(t, time.Now().Before(limit), "fewer than %d days are billed", due)
-			time.Sleep(50 * time.Millisecond)
-		}
+		testlock.Eventually(t, func() bool { return b.billedDays() >= due }, "the days are billed")
 	}
 
-	passDays(db, 3)
-	killed := launch()
-	killed.Line()
+	b.passDays(3)
+	killed := b.launch()
+	b.awaitCharge(killed)
 	killed.Kill()
 
-	paused := launch()
-	paused.Line()
+	paused := b.launch()
+	b.awaitCharge(paused)
 	paused.Pause()
-	others := []*testserver.Worker{launch(), launch()}
+	others := []*testserver.Worker{b.launch(), b.launch()}
 	awaitDays(3)
 	paused.Resume()
 
-	proxy.Cut()
-	passDays(db, 2)
+	b.proxy.Cut()
+	b.passDays(2)
 	time.Sleep(3 * time.Second) // the lock expires
-	require.Equal(t, 3, billedDays(t, pool))
-	proxy.Heal()
+	require.Equal(t, 3, b.billedDays())
+	b.proxy.Heal()
 	awaitDays(5)
 
 	for _, w := range append(others, paused) {
 		w.Wait()
 	}
-	require.Equal(t, 5, billedDays(t, pool))
+	require.Equal(t, 5, b.billedDays())
 }

@@ -29,10 +29,8 @@ import (
 // balances; see docs/sql.md#bulk-updates. The price is that no balance includes the fees. Subtract
 // their sum when you read it, or settle them under each account's lock.
 //
-// On MySQL, today is UTC_DATE(), and the DSN needs parseTime=true. Also pass
-// mysql.Isolation(sql.LevelReadCommitted), and give fees no foreign key. Otherwise the INSERT locks
-// the accounts, and can deadlock with a transfer. On PostgreSQL, a foreign key does that if the
-// transfer reads with FOR UPDATE, so use FOR NO KEY UPDATE there.
+// If fees has a foreign key, let other jobs lock an account with FOR NO KEY UPDATE. With
+// FOR UPDATE, a transfer can deadlock with the billing.
 func ExampleElection_Repeat_catchUp() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -43,13 +43,14 @@ type Timing struct {
 // If step returns an error, Repeat logs it with [slog.Default], steps down when the next step is
 // due, and rejoins the election. So a healthy process can take over, and its greater token fences
 // off a late write of the failed step. To keep the lead after a harmless error, return nil. Always
-// return the fence's [fencelock.StaleError], after which Repeat steps down at once.
+// return the fence's [fencelock.ErrStale], after which Repeat steps down at once.
 //
 // If an attempt to get the lock fails, even for a wrong password, Repeat logs that and keeps
 // trying. It gives up only if an argument is invalid, or if the Locker returns
 // [fencelock.ErrClosed] or [fencelock.ErrRegressed]. It then logs that error, and returns it.
 //
-// A follower can take 5 s to notice that the lock is free.
+// A follower can take 5 s to notice that the lock is free. Pass a ctx that lasts until shutdown,
+// and not that of a framework's start hook; see [Election.Run].
 func (e *Election) Repeat(
 	ctx context.Context, timing Timing, step func(ctx context.Context, token fencelock.Token) error,
 ) error {
@@ -150,12 +151,21 @@ func (r *repeater) stepDown(
 		return context.Cause(ctx)
 	}
 	r.log(ctx, slog.LevelError, "a leader's step has failed", err)
-	if stale, ok := errors.AsType[*fencelock.StaleError](err); ok && stale.Have == token {
-		r.minToken = stale.Want
+	if want, refused := refusalOf(token, err); refused {
+		r.minToken = want
 		return errStepDown // this token is of no use anymore, so we do not wait
 	}
 	_ = backoff.Sleep(ctx, time.Until(next))
 	return cmp.Or(context.Cause(ctx), errStepDown)
+}
+
+// refusalOf reports whether err is a fence's refusal of token, and not of another lock's token.
+// want is the lowest token that the fence admits, or 0 if err does not say.
+func refusalOf(token fencelock.Token, err error) (want fencelock.Token, refused bool) {
+	if stale, ok := errors.AsType[*fencelock.StaleError](err); ok {
+		return stale.Want, stale.Have == token
+	}
+	return 0, errors.Is(err, fencelock.ErrStale)
 }
 
 // call makes one step. If that hangs, we only log it. We cannot step down, because a step without

@@ -299,6 +299,18 @@ func TestAStaleStepGetsAGreaterTokenBeforeTheNextIsDue(t *testing.T) {
 	})
 }
 
+// A fence in another service, as in examples/middleware, says only that the token is stale.
+func TestAStepThatFailsWithAPlainErrStaleStepsDownAtOnce(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.start(0, time.Minute, func(context.Context, fencelock.Token) error {
+			return fmt.Errorf("document 7: %w", fencelock.ErrStale)
+		})
+		require.Empty(t, f.server.Held())
+		steps, _ := f.after(maxPause)
+		require.Greater(t, steps[len(steps)-1].token, steps[0].token)
+	})
+}
+
 func TestNoErrorOfAStepEndsRepeat(t *testing.T) {
 	for _, err := range []error{
 		fencelock.ErrClosed, fencelock.ErrRegressed, fencelock.ErrHeld, context.Canceled,
