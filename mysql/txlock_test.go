@@ -34,26 +34,6 @@ func hasSnapshotIsolation(s *testserver.MySQL) bool {
 	return len(s.Strings("SHOW VARIABLES LIKE 'innodb_snapshot_isolation'")) > 0
 }
 
-// After SET STATEMENT, MariaDB gives a session the global value if it had the built-in default.
-func TestTxLockLeavesTheSessionItsSnapshotIsolation(t *testing.T) {
-	t.Parallel()
-	s := testserver.StartMySQL(t)
-	if !hasSnapshotIsolation(s) {
-		t.Skip("only MariaDB has that variable")
-	}
-	migrate(t, s)
-	for global, session := range []string{"1", "0"} {
-		s.Exec(fmt.Sprint("SET GLOBAL innodb_snapshot_isolation = ", global))
-		db := dial(t, s.DSN(), params("innodb_snapshot_isolation="+session))
-		tx := beginToLock(t, db)
-		txLock(t, tx, "x")
-		var after string
-		require.NoError(t, tx.QueryRow("SELECT @@innodb_snapshot_isolation").Scan(&after))
-		require.Equal(t, session, after)
-		require.NoError(t, tx.Commit())
-	}
-}
-
 // afterARead returns tx once it has read.
 func afterARead(t *testing.T, tx *sql.Tx) *sql.Tx {
 	t.Helper()
@@ -156,7 +136,7 @@ func TestTxLockAllowsAnEarlyReadThatHidesNoHolder(t *testing.T) {
 	})
 }
 
-// The first TxLock takes the snapshot, so the second one must notice that.
+// At REPEATABLE READ, the first TxLock takes the snapshot, so the second one must notice that.
 func TestASecondTxLockDoesNotMissItsLastHolder(t *testing.T) {
 	onEachKindOfCheck(t, func(t *testing.T, s *testserver.MySQL, db *sql.DB) {
 		a, b := t.Name()+"a", t.Name()+"b"
@@ -216,5 +196,31 @@ func TestContendedTxLocksLoseNoUpdate(t *testing.T) {
 		}
 		workers.Wait()
 		require.Equal(t, []string{fmt.Sprint(confirmed.Load())}, s.Strings("SELECT n FROM totals"))
+	})
+}
+
+// SERIALIZABLE with innodb_snapshot_isolation is missing, because it can fail; see Isolation.
+func TestASecondTxLockSeesItsLastHolderAtTheDocumentedLevels(t *testing.T) {
+	onEachKindOfCheck(t, func(t *testing.T, s *testserver.MySQL, db *sql.DB) {
+		levels := []sql.IsolationLevel{sql.LevelReadCommitted}
+		var setting bool
+		if hasSnapshotIsolation(s) {
+			require.NoError(t, db.QueryRow("SELECT @@innodb_snapshot_isolation").Scan(&setting))
+		}
+		if !setting {
+			levels = append(levels, sql.LevelSerializable)
+		}
+		for _, level := range levels {
+			a, b := fmt.Sprint(t.Name(), level, "a"), fmt.Sprint(t.Name(), level, "b")
+			for range 2 { // the names are new, and then known
+				s.Exec("DELETE FROM notes")
+				tx := beginAt(t, db, level)
+				require.NoError(t, errorOf(mysql.TxLock(long(t), tx, a, mysql.Isolation(level))))
+				require.NoError(t, guardByTxLock(long(t), db, b, 0, note("seen")))
+				require.NoError(t, errorOf(mysql.TxLock(long(t), tx, b, mysql.Isolation(level))))
+				require.Equal(t, 1, countNotes(t, tx))
+				require.NoError(t, tx.Commit())
+			}
+		}
 	})
 }
