@@ -28,12 +28,18 @@ WITH page AS MATERIALIZED (
 			SELECT key FROM fencelock_rows r JOIN pg_locks a ON a.transactionid = r.xmax
 			WHERE ` + isCandidate + `))
 	FOR UPDATE SKIP LOCKED
+), records AS MATERIALIZED ( -- only those that have admitted no token
+	SELECT key FROM fencelock_fences WHERE key = ANY (ARRAY(TABLE old)) AND claimed = 0
 ), fences AS (
-	DELETE FROM fencelock_fences WHERE key = ANY (ARRAY( -- only those that have admitted no token
-		SELECT key FROM fencelock_fences WHERE key = ANY (ARRAY(TABLE old)) AND claimed = 0
+	DELETE FROM fencelock_fences WHERE key = ANY (ARRAY(
+		SELECT key FROM fencelock_fences WHERE key = ANY (ARRAY(TABLE records)) AND claimed = 0
 		FOR UPDATE SKIP LOCKED))
+	RETURNING key
 ), counters AS (
-	DELETE FROM fencelock_locks l USING old WHERE l.key = old.key RETURNING l.key
+	-- A skipped record keeps its counter, because a later Prune finds it only through that.
+	DELETE FROM fencelock_locks l USING old
+	WHERE l.key = old.key AND old.key <> ALL (ARRAY(TABLE records EXCEPT TABLE fences))
+	RETURNING l.key
 )
 SELECT (SELECT count(*) FROM counters), ` + endOfPage
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/fencelock/fencelock"
@@ -57,8 +58,37 @@ func (x txLocks) pruneSkipsAnAdmission(t *testing.T) {
 	db.Exec("UPDATE fencelock_locks SET token = 1")
 	require.NoError(t, pool.WithFence(ctx, "x", 5, func(testsql.ClientTx) error {
 		pruned, err := pool.Prune(ctx)
-		require.EqualValues(t, 1, pruned)
+		require.Zero(t, pruned, "the counter of a skipped record stays")
 		return err
 	}))
 	require.ErrorIs(t, pool.WithFence(ctx, "x", 4, nothing), fencelock.ErrStale)
+	pruned, err := pool.Prune(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, pruned, "a record that has admitted a token needs no counter")
+	require.ErrorIs(t, pool.WithFence(ctx, "x", 4, nothing), fencelock.ErrStale)
+}
+
+func (x txLocks) laterPruneFindsASkippedRecord(t *testing.T) {
+	t.Parallel()
+	ctx, db, nothing := testlock.Long(t), newDatabase(t), expect(t, "true")
+	pool := x.Open(t, db.URL(), 2)
+	require.NoError(t, pool.WithTxLock(ctx, "locked", nothing))
+	require.NoError(t, pool.WithTxLock(ctx, "free", nothing))
+	db.Exec("UPDATE fencelock_locks SET token = 1")
+	reader, err := pgx.Connect(ctx, db.URL())
+	require.NoError(t, err)
+	defer reader.Close(ctx)
+	const lock = "BEGIN; SELECT FROM fencelock_fences WHERE name = 'fencelock/locked' FOR SHARE"
+	_, err = reader.Exec(ctx, lock)
+	require.NoError(t, err)
+
+	const names = "SELECT name FROM fencelock_fences UNION SELECT name FROM fencelock_locks"
+	_, err = pool.Prune(ctx)
+	require.NoError(t, err)
+	require.Equal(t, []string{"fencelock/locked"}, db.Strings(names))
+	_, err = reader.Exec(ctx, "COMMIT")
+	require.NoError(t, err)
+	_, err = pool.Prune(ctx)
+	require.NoError(t, err)
+	require.Empty(t, db.Strings(names))
 }

@@ -43,6 +43,7 @@ func RunWithTxLock(t *testing.T, hooks testsql.TxLocks, pooler string) {
 	t.Run("NeedsTheGrantOnTheFences", x.needsTheGrantOnTheFences)
 	t.Run("PruneNamesTheGrantThatItLacks", x.pruneNamesItsGrant)
 	t.Run("PruneKeepsARecordThatIsBeingAdmitted", x.pruneSkipsAnAdmission)
+	t.Run("ALaterPruneFindsARecordThatWasLocked", x.laterPruneFindsASkippedRecord)
 	t.Run("ReadersOnThreePoolsKeepTheirError", x.readersOnThreePools)
 	t.Run("AnExclusiveNameIsNotCommittedFirst", x.anExclusiveNameIsNotCommittedFirst)
 	t.Run("WorksBehindPgBouncer", x.behindPgBouncer)
