@@ -29,6 +29,7 @@ func Example() {
 	conn.SetMaxOpenConns(8) // to size it, see docs/reference.md#the-size-of-your-pool
 	conn.SetMaxIdleConns(8)
 	// Without QueryFields, a prepared SELECT * fails once when the next release adds a column.
+	// With it, a model with a computed field needs Select or Omit in each query.
 	db, err := gorm.Open(postgres.New(postgres.Config{Conn: conn}), &gorm.Config{QueryFields: true})
 	if err != nil {
 		log.Fatal(err)

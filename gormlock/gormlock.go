@@ -22,7 +22,8 @@
 //     is the ctx of the call, with any further values that db has got from WithContext. If both
 //     name a tenant, the ctx wins. So put another tenant into the ctx, and not into db.
 //   - The function above can undo a concurrent UPDATE that lacks its lock, such as one of all
-//     invoices. If you have one, read with tx.Clauses(clause.Locking{Strength: "UPDATE"}). That
+//     invoices. If you have one, read with tx.Clauses(clause.Locking{Strength: "NO KEY UPDATE"}) on
+//     PostgreSQL, where "UPDATE" would also wait for foreign keys, and with "UPDATE" on MySQL. That
 //     protects only a write in the same transaction; see docs/sql.md#bulk-updates.
 //   - tx.Transaction makes a savepoint. Do not call Begin, Commit or Rollback, nor Connection,
 //     which leaves the transaction.
@@ -48,9 +49,13 @@
 // With dbresolver, call AutoMigrate on db.Clauses(dbresolver.Write), or it looks for the tables on
 // a replica.
 //
-// A new column can still fail some live requests, which their clients must repeat. On PostgreSQL,
-// GORM's option QueryFields prevents that error, "cached plan must not change result type". MySQL
-// reports "Table definition has changed" to a transaction that has begun before the change.
+// A new column can still fail some live requests, which their clients must repeat. MySQL reports
+// "Table definition has changed" to a transaction that has begun before the change. PostgreSQL
+// reports "cached plan must not change result type", unless you set GORM's option QueryFields.
+//
+// With QueryFields, GORM takes each field of a model for a column. So a query fails if its model
+// has a computed field, as with the tag "->;-:migration", unless it has a Select, or an Omit of
+// that field.
 package gormlock
 
 import (

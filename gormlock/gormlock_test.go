@@ -13,6 +13,7 @@ import (
 	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
+	"gorm.io/gorm/clause"
 	"gorm.io/gorm/logger"
 
 	"github.com/fencelock/fencelock"
@@ -162,4 +163,56 @@ func TestLocksAndFencesGuardTheFunction(t *testing.T) {
 		require.ErrorIs(t, gormlock.WithFence(ctx, db, "1", 6, move), fencelock.ErrStale)
 		require.Equal(t, []int64{139, 111}, balances(t, db))
 	})
+}
+
+// rowLocks has the strength that the package's comment advises for each database.
+var rowLocks = map[string]string{"postgres": "NO KEY UPDATE", "mysql": "UPDATE"}
+
+func TestTheAdvisedRowLockKeepsABulkUpdateOut(t *testing.T) {
+	onEachSetUp(t, func(t *testing.T, open opener) {
+		db := open()
+		require.NoError(t, gormlock.WithTxLock(testlock.Long(t), db, "a", func(tx *gorm.DB) error {
+			err := tx.Clauses(clause.Locking{Strength: rowLocks[db.Name()]}).First(&wallet{}, 1).Error
+			var free []int64
+			writer := clause.Locking{Strength: rowLocks[db.Name()], Options: "SKIP LOCKED"}
+			require.NoError(t, db.Model(&wallet{}).Clauses(writer).Pluck("id", &free).Error)
+			require.Equal(t, []int64{2}, free)
+			return err
+		}))
+	})
+}
+
+// An open transaction has added a payment that refers to the wallet.
+func TestTheAdvisedRowLockDoesNotWaitForAForeignKeyOnPostgres(t *testing.T) {
+	db := open(t, "postgres", false)
+	require.NoError(t, db.Exec("CREATE TABLE payments (wallet bigint REFERENCES wallets)").Error)
+	payment := db.Begin()
+	defer payment.Rollback()
+	require.NoError(t, payment.Exec("INSERT INTO payments VALUES (1)").Error)
+	require.NoError(t, gormlock.WithTxLock(testlock.Long(t), db, "a", func(tx *gorm.DB) error {
+		var w wallet
+		rowLock := clause.Locking{Strength: rowLocks["postgres"], Options: "NOWAIT"}
+		if err := tx.Clauses(rowLock).First(&w, 1).Error; err != nil {
+			return err
+		}
+		return tx.Model(&w).Update("balance", w.Balance+1).Error
+	}))
+}
+
+func TestWithQueryFieldsAComputedFieldNeedsSelectOrOmit(t *testing.T) {
+	type report struct {
+		ID, Balance int64
+		Doubled     int64 `gorm:"->;-:migration"`
+	}
+	plain := open(t, "postgres", false)
+	require.NoError(t, plain.AutoMigrate(&report{}))
+	require.NoError(t, plain.Create(&report{ID: 1, Balance: 2}).Error)
+	require.NoError(t, plain.First(&report{}).Error)
+
+	db := plain.Session(&gorm.Session{QueryFields: true})
+	require.Error(t, db.First(&report{}).Error)
+	require.NoError(t, db.Omit("Doubled").First(&report{}).Error)
+	var r report
+	require.NoError(t, db.Select("id, balance, 2 * balance AS doubled").First(&r).Error)
+	require.EqualValues(t, 4, r.Doubled)
 }

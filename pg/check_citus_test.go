@@ -23,5 +23,5 @@ func TestCheckWarnsOfACitusWorker(t *testing.T) {
 	testlock.Check(t, l).Require(t, "cluster", fencelock.LevelWarning, "coordinator")
 
 	db.Exec(`UPDATE pg_dist_local_group SET groupid = 0`)
-	testlock.Check(t, l).Require(t, "cluster", fencelock.LevelUnknown, "FOR UPDATE")
+	testlock.Check(t, l).Require(t, "cluster", fencelock.LevelUnknown, "FOR NO KEY UPDATE")
 }

@@ -92,7 +92,7 @@ func TestTheExampleOfWithTxLockDoesNotSellWhatACheckoutHasTaken(t *testing.T) {
 // An open transaction has added a line that refers to the mug.
 func TestTheExampleOfWithTxLockDoesNotWaitForAForeignKey(t *testing.T) {
 	db := database(t)
-	t.Setenv("DATABASE_URL", db.URL())
+	t.Setenv("DATABASE_URL", db.URL()+"&lock_timeout=10s") // the example would wait forever
 	db.Exec("CREATE TABLE stock (item varchar(9) PRIMARY KEY, units int)")
 	db.Exec("CREATE TABLE lines (item varchar(9) REFERENCES stock)")
 	db.Exec("INSERT INTO stock VALUES ('mug', 1)")

@@ -29,6 +29,6 @@ func (c *checker) cluster(ctx context.Context) (checkup.Answer, error) {
 				"if they have used several nodes, look for lost updates"), nil
 	}
 	return checkup.Unknown("on Citus, the next holder can miss a commit that spans several shards",
-		"look up whether a job writes to several shards; if so, read with FOR UPDATE, "+
+		"look up whether a job writes to several shards; if so, read with FOR NO KEY UPDATE, "+
 			"which protects only rows that already exist"), nil
 }

@@ -38,7 +38,9 @@ func (g *admitStep) runShared(ctx context.Context, tx GuardedTx, run Runner) err
 }
 
 // hasRaisedShared reports whether the row of a shared name lacked our token. The token of any other
-// name is new in each job, and nobody on another pool has it.
+// name is new in each job, so a second transaction would slow every job down. Only the job itself
+// can commit that token on another pool, as from a second goroutine. [admitStep.readmit] then
+// cannot vouch for the function's error, and the call only quotes it.
 func (g *admitStep) hasRaisedShared(ctx context.Context) bool {
 	for i, a := range g.admissions {
 		if _, version := a.row(); version != ownToken && option.IsShared(ctx, g.claims[i].Name) {

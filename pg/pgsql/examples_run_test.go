@@ -62,3 +62,22 @@ func TestTheExampleOfWithTxLockDoesNotSellWhatACheckoutHasTaken(t *testing.T) {
 	})
 	require.Equal(t, "sold out\n", testlock.Printed(t, ExampleWithTxLock))
 }
+
+// An open transaction has added a line that refers to the mug.
+func TestTheExampleOfWithTxLockDoesNotWaitForAForeignKey(t *testing.T) {
+	db := testserver.SharedPostgres(t).NewDatabase(t)
+	t.Setenv("DATABASE_URL", db.URL()+"&lock_timeout=10s") // the example would wait forever
+	db.Exec("CREATE TABLE stock (item varchar(9) PRIMARY KEY, units int)")
+	db.Exec("CREATE TABLE lines (item varchar(9) REFERENCES stock)")
+	db.Exec("INSERT INTO stock VALUES ('mug', 1)")
+	db.Exec("GRANT ALL ON stock, lines TO PUBLIC")
+	pool, err := sql.Open("pgx", db.URL())
+	require.NoError(t, err)
+	defer pool.Close()
+	order, err := pool.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	defer order.Rollback()
+	_, err = order.Exec("INSERT INTO lines VALUES ('mug')")
+	require.NoError(t, err)
+	require.Equal(t, "sold\n", testlock.Printed(t, ExampleWithTxLock))
+}
