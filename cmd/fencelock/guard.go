@@ -258,7 +258,8 @@ func (g *guard) killAll() {
 		g.collect() // without a table of processes, a zombie seems to run
 		return g.members()
 	}
-	if killUntilGone(remaining); len(remaining()) > 0 {
+	killUntilGone(remaining)
+	if len(remaining()) > 0 { // as in a chain of short processes
 		g.killGroup()
 	}
 	g.killed = true

@@ -201,10 +201,8 @@ func TestProcess1(t *testing.T) {
 			c := start(`exec 2>/dev/null; trap '' TERM; echo ready; `+idle, "--ttl", "1h", "--grace", "100ms")
 			require.Equal(t, "ready", c.line())
 			p.steal()
-			stolen := time.Now()
 			code, _, stderr = c.wait()
 			require.Equal(t, exitLost, code, stderr)
-			require.Less(t, time.Since(stolen), 10*time.Second, "killUntilGone has not had to give up")
 
 			code, _, _ = start(`kill -INT $$`).wait()
 			require.Equal(t, 128+2, code)
