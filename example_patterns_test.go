@@ -84,7 +84,7 @@ func Example_semaphore() {
 	ask := func(context.Context, fencelock.Token) error { return nil }
 
 	slots := semaphore.New(locker, 20) // at start-up; share it, as you share the Locker
-	err := fencelock.WithLock(ctx, slots, "geocoder", ask)
+	err := fencelock.WithLock(ctx, slots, "geocoder", ask, fencelock.Wait(5*time.Second))
 	fmt.Println(err)
 	// Output: <nil>
 }

@@ -55,14 +55,15 @@ func ExampleElection_Repeat() {
 	locker, _ := mem.New(mem.NewServer()) // in production, New of another backend
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	dispatch := func(context.Context, fencelock.Token) error {
-		fmt.Println("dispatching") // sends the token with each read and write
-		stop()                     // usually at the end of the program
-		return nil
-	}
+	fence := mem.NewFence() // in production, the fence of the database that has your data
 
+	dispatch := func(ctx context.Context, token fencelock.Token) error {
+		fmt.Println("dispatching")
+		defer stop() // usually at the end of the program
+		return fence.Admit(ctx, "dispatcher", token)
+	}
 	timing := elect.Timing{Interval: time.Second, Timeout: time.Minute}
-	err := elect.New(locker, "dispatcher").Repeat(ctx, timing, dispatch)
+	err := elect.New(locker, "dispatcher").Repeat(ctx, timing, dispatch) // nil when ctx ends
 	fmt.Println(err)
 	// Output:
 	// dispatching

@@ -145,17 +145,19 @@ func ExampleFence() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	err = fencelock.WithLock(context.Background(), locker, "config",
-		func(ctx context.Context, token fencelock.Token) error {
-			if err := fence.Admit(ctx, "config", token); err != nil {
-				return err
-			}
-			data, _, err := conn.Get("/app/config")
-			if err != nil {
-				return err
-			}
-			return fence.Set(ctx, "config", token, "/app/config", append(data, "\nnew line"...))
-		})
+	addLine := func(ctx context.Context, token fencelock.Token) error {
+		if err := fence.Admit(ctx, "config", token); err != nil { // shuts earlier holders out
+			return err
+		}
+		data, _, err := conn.Get("/app/config")
+		if err != nil {
+			return err
+		}
+		return fence.Set(ctx, "config", token, "/app/config", append(data, "\nnew line"...))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	err = fencelock.WithLock(ctx, locker, "config", addLine, fencelock.Wait(5*time.Second))
 	if errors.Is(err, fencelock.ErrStale) {
 		fmt.Println("overtaken by a later holder; nothing was written")
 	} else if err != nil {

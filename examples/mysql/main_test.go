@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"os"
 	"sync"
 	"testing"
 
@@ -14,6 +15,14 @@ import (
 )
 
 func TestMain(m *testing.M) { testserver.Main(m) }
+
+func TestThePageShowsTheWholeProgram(t *testing.T) {
+	page, err := os.ReadFile("../../docs/mysql.md")
+	require.NoError(t, err)
+	program, err := os.ReadFile("main.go")
+	require.NoError(t, err)
+	require.Contains(t, string(page), "```go\n"+string(program)+"```\n")
+}
 
 func TestCopiesThatRunAtOnceLoseNoUpdate(t *testing.T) {
 	server := testserver.SharedMySQL(t).NewDatabase(t)

@@ -119,6 +119,7 @@ func TestTheListingsOfTheMainPagesFit(t *testing.T) {
 	mainPages := []string{
 		"README.md", "docs/guide.md", "docs/postgres.md", "docs/redis.md", "docs/sql.md",
 		"docs/mistakes.md", "docs/mysql.md", "docs/patterns.md", "docs/testing.md",
+		"docs/consensus.md",
 	}
 	for _, b := range blocks(t) {
 		if !slices.Contains(mainPages, b.page) {

@@ -1,6 +1,6 @@
 //go:build linux
 
-// docs/consensus.md quotes this file.
+// These are the set-ups of docs/consensus.md, which quotes that of ZooKeeper.
 
 package failover
 
