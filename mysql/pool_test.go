@@ -122,6 +122,20 @@ func TestConnectionsToAFormerPrimaryAreNotUsedAgain(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, mysql.WithFence(long(t), failedOver(t, dsn), "n", 1, nothing))
 	}
+	// With this flag, the driver hides the server's error behind driver.ErrBadConn.
+	const flag = "rejectReadOnly=true"
+	for name, call := range map[string]func(db *sql.DB) error{
+		"WithFence":  func(db *sql.DB) error { return mysql.WithFence(long(t), db, "f", 1, nothing) },
+		"WithTxLock": func(db *sql.DB) error { return mysql.WithTxLock(long(t), db, "t", nothing) },
+		"WithTxLock with Wait": func(db *sql.DB) error {
+			return mysql.WithTxLock(long(t), db, "t", nothing, fencelock.Wait(time.Hour))
+		},
+	} {
+		t.Run(name+" "+flag, func(t *testing.T) {
+			require.NoError(t, call(failedOver(t, flag)))
+			require.Error(t, call(dial(t, primary.Via(former.Addr()), params(flag))), "no primary")
+		})
+	}
 }
 
 // A proxy may give the next statement to another session, and keep ours for another client.
