@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -115,6 +116,7 @@ func TestOpenSaysWhatIsWrong(t *testing.T) {
 	assert.ErrorContains(t, refusal("postgres://app:a@hunter2@localhost/shop"), "write %40")
 	assert.ErrorContains(t, refusal(url+"?pool_max_conns=0"), "pool_max_conns too small")
 	assert.ErrorContains(t, refusal(url+"?pool_health_check_period=0s"), "HealthCheckPeriod")
+	assert.ErrorContains(t, refusal(url, pg.TablePrefix(strings.Repeat("x", 64))), "TablePrefix")
 	assert.ErrorContains(t, refusal(url, nil), "option 0 is nil")
 	assert.ErrorContains(t, refusal(url, fencelock.TTL(45)), "too short")
 }

@@ -3,12 +3,11 @@
 package mysqldsn
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
 	"fmt"
-	"strings"
+	"regexp"
 	"time"
 
 	sqldriver "github.com/go-sql-driver/mysql"
@@ -29,40 +28,31 @@ const (
 	connLifetime = time.Minute
 )
 
-// Open returns a Locker from [mysql.OpenLease], and a pool for your queries, [mysql.WithFence] and
-// [mysql.WithTxLock]. Both soon find the new primary after a failover, if dsn leads to it.
+// autocommitName also matches @@session.AUTOCOMMIT, but not wsrep_retry_autocommit.
+var autocommitName = regexp.MustCompile(`(?i)\bautocommit$`)
+
+// Open returns a Locker, and a pool for your queries, [mysql.WithFence] and [mysql.WithTxLock].
+// Both find the new primary after a failover, if dsn leads to it.
 //
 //	locker, db, err := mysqldsn.Open("app:secret@tcp(db.example.com:3306)/shop?tls=true")
 //	...
 //	defer db.Close()
 //	defer locker.Close(context.Background())
-//	err = mysql.Migrate(ctx, db) // creates the tables; or run mysql/schema.sql yourself
+//	err = mysql.Migrate(ctx, db) // creates the tables
 //
-// Like sql.Open, Open sends nothing. TCP connections use [sqldial.Dialer], so a partition of more
-// than 5 s can end running statements. These defaults apply unless dsn or opts set another value:
+// The default TTL is 45 s, which outlasts a failover of 15 s. opts apply only to the Locker, so
+// pass [mysql.TablePrefix] and fencelock.Prefix to the other calls that take them, too.
 //
-//   - timeout is 5 s, also in place of 0. It limits a dial; a whole login may take 15 s more.
-//   - autocommit is 1.
-//   - The TTL is 45 s. It should be three times as long as your failover.
+// By default, the DSN's autocommit is 1, and its timeout is 5 s, also in place of 0. The pool has
+// up to eight connections, and the Locker eight more. The pool replaces a connection after a
+// minute, so your own writes can fail for that long on a former primary. Do not set rejectReadOnly
+// against that, because it can repeat a CALL that has committed.
 //
-// The pool has up to eight connections; to change that, call its SetMaxOpenConns and
-// SetMaxIdleConns. The Locker opens up to eight more, unless you give [mysql.PoolSize].
+// Open sends nothing, so it fails only for a bad dsn or option.
 //
-// If a former primary keeps running, the Locker, WithFence and WithTxLock leave it at once. Your
-// other writes can fail as read-only until the pool has replaced its connections, which it does
-// after a minute. To change that, call its SetConnMaxLifetime.
-//
-// If the server is silent, [mysql.Locker.Close] keeps trying to release for up to a TTL, so give it
-// a deadline if your shutdown has one. It leaves the pool open. A Locker that you never use opens
-// no connection.
-//
-// opts apply only to the Locker. So pass [mysql.TablePrefix] to [mysql.Migrate], WithFence and
-// WithTxLock, too, and fencelock.Prefix to the last two.
-//
-// A dialer from the driver's RegisterDialContext applies only if its network is not "tcp". For a
-// tracer, a hook or a fork of the driver, follow the example of mysql.OpenLease instead. Do not
-// give the pool to [mysql.NewAdvisory] or [mysql.NewRow], because a short partition would end their
-// locks.
+// The network "tcp" uses [sqldial.Dialer], even if you have registered another dialer for it. A
+// partition of over 5 s can end its connections, so do not give the pool to [mysql.NewAdvisory] or
+// [mysql.NewRow]. For a tracer or a hook, follow the example of [mysql.OpenLease].
 func Open(dsn string, opts ...fencelock.Option) (*mysql.Locker, *sql.DB, error) {
 	config, err := configFor(dsn)
 	if err != nil {
@@ -85,16 +75,18 @@ func Open(dsn string, opts ...fencelock.Option) (*mysql.Locker, *sql.DB, error) 
 
 // configFor parses dsn, and fills in the defaults of Open.
 func configFor(dsn string) (*sqldriver.Config, error) {
-	config, err := sqldriver.ParseDSN(dsn)
+	config, err := parseDSN(dsn)
 	if err != nil {
-		return nil, fmt.Errorf("%w (the form is user:password@tcp(host:3306)/database?a=b)", err)
+		return nil, err
 	}
 	if config.Net == "tcp" { // DialFunc would replace the dialer that is registered for another one
 		config.DialFunc = sqldial.Dialer{}.DialContext
 	}
-	config.Timeout = cmp.Or(config.Timeout, dialTimeout)
+	if config.Timeout <= 0 {
+		config.Timeout = dialTimeout
+	}
 	for name := range config.Params {
-		if strings.HasSuffix(strings.ToLower(name), "autocommit") { // also @@session.AUTOCOMMIT
+		if autocommitName.MatchString(name) {
 			return config, nil
 		}
 	}

@@ -39,6 +39,9 @@ func TestTheDSNWinsOverTheDefaults(t *testing.T) {
 		"?timeout=30s&rejectReadOnly=true": "30s true map[autocommit:1]",
 		"?timeout=0&autocommit=0":          "5s false map[autocommit:0]",
 		"?AUTOCOMMIT=0":                    "5s false map[AUTOCOMMIT:0]",
+		"?timeout=-1m":                     defaults,
+		"?@@session.autocommit=0":          "5s false map[@@session.autocommit:0]",
+		"?wsrep_retry_autocommit=3":        "5s false map[autocommit:1 wsrep_retry_autocommit:3]",
 		"?wait_timeout=9":                  "5s false map[autocommit:1 wait_timeout:9]",
 	} {
 		c, err := configFor("app:a/b?timeout=1s&@tcp(localhost)/shop" + params)
@@ -96,6 +99,44 @@ func TestThePoolIsLimitedAndIndependentOfTheLocker(t *testing.T) {
 	require.NoError(t, db.PingContext(testlock.Long(t)))
 }
 
+// A read-only session stands for a connection to a former primary.
+func TestThePoolLeavesAFormerPrimaryAfterAMinute(t *testing.T) {
+	server := testserver.SharedMySQL(t).NewDatabase(t)
+	server.Exec("CREATE TABLE t (n int)")
+	// The deadline of a dial would come from the bubble's clock.
+	sqldriver.RegisterDialContext("timeless", func(_ context.Context, addr string) (net.Conn, error) {
+		return net.Dial("tcp", addr)
+	})
+	defer sqldriver.DeregisterDialContext("timeless")
+	synctest.Test(t, func(t *testing.T) {
+		_, db := open(t, strings.Replace(server.DSN(), "tcp(", "timeless(", 1))
+		exec := func(statement string) error {
+			_, err := db.ExecContext(t.Context(), statement)
+			return err
+		}
+		require.NoError(t, exec("SET SESSION TRANSACTION READ ONLY"))
+		for range 6 { // the connection is never idle for long
+			require.ErrorContains(t, exec("INSERT INTO t VALUES (1)"), "READ ONLY")
+			time.Sleep(10*time.Second + time.Millisecond)
+		}
+		require.NoError(t, exec("INSERT INTO t VALUES (1)"))
+	})
+}
+
+func TestTheLifetimeOfAConnectionEndsNoTransaction(t *testing.T) {
+	t.Parallel()
+	_, db := open(t, testserver.SharedMySQL(t).NewDatabase(t).DSN())
+	ctx := testlock.Bulk(t)
+	require.NoError(t, mysql.Migrate(ctx, db))
+	require.NoError(t, mysql.WithTxLock(ctx, db, "name", func(tx *sql.Tx) error {
+		db.SetConnMaxLifetime(time.Nanosecond)
+		require.NoError(t, db.PingContext(ctx))
+		_, err := tx.ExecContext(ctx, "DO 1")
+		return err
+	}))
+	require.Zero(t, db.Stats().OpenConnections)
+}
+
 // With rejectReadOnly, the error would be "bad connection", and the transaction would end.
 func TestThePoolPassesOnARefusedWrite(t *testing.T) {
 	t.Parallel()
@@ -150,6 +191,10 @@ func TestOpenSaysWhatIsWrong(t *testing.T) {
 			assert.NotContains(t, err.Error(), "hunter", dsn)
 		}
 	}
-	_, _, err := Open("app@tcp(localhost)/shop", nil)
+	_, _, err := Open("app@tcp(localhost)/shop", fencelock.TTL(45))
+	assert.ErrorContains(t, err, "too short")
+	_, _, err = Open("app@tcp(localhost)/shop", mysql.TablePrefix(strings.Repeat("x", 64)))
+	assert.ErrorContains(t, err, "TablePrefix")
+	_, _, err = Open("app@tcp(localhost)/shop", nil)
 	assert.ErrorContains(t, err, "option 0 is nil")
 }
