@@ -35,8 +35,8 @@ linters:
       - path: examples/(adapters|migrating|mistakes)/ # they unlock as users do
         source: ^\s*(defer|go)\s
         linters: [errcheck]
-      - path: examples/ # what Close cannot clean up expires
-        source: ^\s*defer (locker|conn)\.Close\(
+      - path: examples/ # at exit, locks expire and the server closes connections
+        source: ^\s*defer (locker|db|conn)\.Close\(
         linters: [errcheck]
       - path: (^|/)(examples/|example[^/]*_test\.go$) # code that users copy calls every error err
         text: "^shadow:"

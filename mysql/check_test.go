@@ -83,9 +83,7 @@ const (
 func TestCheckOfAServerOfItsOwn(t *testing.T) {
 	t.Parallel()
 	s := testserver.StartMySQL(t, "--innodb-flush-log-at-trx-commit=1")
-	ofThePage, err := newLocker(long(t), dial(t, s.DSN()))
-	require.NoError(t, err)
-	require.NoError(t, ofThePage.Close(long(t)))
+	require.NoError(t, mysql.Migrate(long(t), dial(t, s.DSN())))
 	config, err := driver.ParseDSN(s.DSN())
 	require.NoError(t, err)
 	leastPrivilege(t, s, config)
