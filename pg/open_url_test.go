@@ -64,7 +64,7 @@ func TestNoErrorOfOpenOrOfALoginShowsAPassword(t *testing.T) {
 			text := fmt.Sprint(err)
 			if err == nil {
 				if strings.Contains(form, "password=") {
-					// Nothing tells "password=a b=c" from a password and a setting. The server
+					// Nothing tells "password=a b=c" from a password and a setting. PostgreSQL
 					// looks at b only after it has accepted the password a.
 					clear(config.ConnConfig.RuntimeParams)
 				}
