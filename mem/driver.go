@@ -167,14 +167,15 @@ func (d *driver) Status(ctx context.Context, key string) (fencelock.Status, erro
 	})
 }
 
-// Held reports which of the locks somebody has.
-func (d *driver) Held(ctx context.Context, _ string, keys []string) ([]bool, error) {
-	return roundTrip(ctx, d, func(now time.Time) ([]bool, error) {
-		held := make([]bool, len(keys))
+// Look returns the indexes of the locks that are free.
+func (d *driver) Look(ctx context.Context, _ string, keys []string) ([]int, error) {
+	return roundTrip(ctx, d, func(now time.Time) (free []int, _ error) {
 		for i, key := range keys {
-			held[i] = d.server.statusLocked(key, now).Held
+			if !d.server.statusLocked(key, now).Held {
+				free = append(free, i)
+			}
 		}
-		return held, nil
+		return free, nil
 	})
 }
 

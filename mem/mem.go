@@ -39,8 +39,6 @@ var _ interface {
 	fencelock.Lister
 } = (*Locker)(nil)
 
-func init() { option.RegisterLook(func(l *Locker) option.Look { return l.engine.Look() }) }
-
 // New returns a new Locker on s, which behaves like another process. Unlike in other
 // backends, [fencelock.Prefix] is empty by default. So you can pass the names of
 // your locks to the methods of Server as they are.
@@ -52,8 +50,10 @@ func New(s *Server, opts ...fencelock.Option) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &driver{s, newLink()}
-	return &Locker{lease.New(d, settings), d}, nil
+	l := &Locker{driver: &driver{s, newLink()}}
+	settings.Look.For = l
+	l.engine = lease.New(l.driver, settings)
+	return l, nil
 }
 
 // Acquire waits until it gets the lock on name. See [fencelock.Locker].

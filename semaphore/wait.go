@@ -3,8 +3,8 @@ package semaphore
 import (
 	"context"
 	"errors"
-	"iter"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/fencelock/fencelock"
@@ -14,7 +14,7 @@ import (
 
 // How a process waits. If it queued for all slots, 50 processes that wait for 20 slots would make
 // 1,000 queue entries. Instead, waiters queue for one lock, the search lock. Of those who wait, only
-// its holder looks for a free slot: it checks all of them once, then waits in the queue of one slot,
+// its holder searches for a free slot: it checks all of them once, then waits in the queue of one slot,
 // and now and then checks a few others. So each waiting process has one or two queue entries, and
 // only one process polls.
 //
@@ -22,7 +22,7 @@ import (
 // serves only one caller in a few round trips. If a slot is free, the caller overtakes those who
 // wait. In return, it needs only one request as long as there are enough slots.
 //
-// The search lock only saves requests. If its holder loses it, another process looks for a slot as
+// The search lock only saves requests. If its holder loses it, another process searches as
 // well, which does no harm. If its holder dies or is stopped, it expires soon. Where all locks have
 // the TTL of a session, it cannot. There, one waiter of each process checks a few slots now and then.
 const (
@@ -37,38 +37,6 @@ const (
 	slotsPerExtraTry = 10 // a new caller tries one more slot for so many
 	maxExtraTries    = 16
 )
-
-// waiter is one call of Acquire or TryAcquire.
-type waiter struct {
-	*Semaphore
-	name  string
-	order order              // of the slots, random
-	opts  []fencelock.Option // the caller's
-	once  []fencelock.Option // the same, but Acquire does not wait for a slot that is taken
-
-	// What the first attempt has learnt about the options of the call and of the Locker.
-	limited  bool // by the option Wait
-	limit    time.Duration
-	fixedTTL bool
-
-	// A wait that has ended is reported as ErrHeld only if the server has answered. A slot that this
-	// process has, asks for or releases is refused even in an outage, while all others may be free.
-	answered    bool
-	refusedHere bool // about the last attempt
-}
-
-// try asks for each of the slots until it gets one. The Locker repeats an attempt that was neither
-// granted nor refused.
-func (w *waiter) try(ctx context.Context, slots iter.Seq[int]) (fencelock.Lock, error) {
-	return w.tryEach(ctx, slots, w.acquireSlot, w.once)
-}
-
-func (w *waiter) acquireSlot(ctx context.Context, name string, opts ...fencelock.Option) (fencelock.Lock, error) {
-	w.refusedHere = false
-	lock, err := w.locker.Acquire(ctx, name, opts...)
-	w.answered = w.answered || errors.Is(err, fencelock.ErrHeld) && !w.refusedHere
-	return lock, err
-}
 
 // wait returns a slot that is held. ctx ends when the time set by Wait is over.
 func (w *waiter) wait(ctx context.Context) (fencelock.Lock, error) {
@@ -135,23 +103,25 @@ func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) 
 	})
 }
 
-// poll checks the slots for which w does not queue, a few after each pause, until it gets one.
+// poll checks the slots for which w does not queue, some after each pause, until it gets one. It
+// looks at many slots at once, but makes only a few attempts, even if the looks rule nothing out.
 func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
+	share := (w.n-1)/maxRounds + 1
+	attempts, window := min(max(checks, share), maxChecks), max(share, option.MaxLook)
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
-	share := w.n/maxRounds + 1
-	attempts := min(max(checks, share), maxChecks)
-	for done := 0; pauses.Sleep(ctx) == nil; {
-		size, left := max(share, option.MaxLook), attempts // a look gets much further than the attempts
-		for name := range w.candidates(ctx, w.order.batch(1, size, done)) {
-			if lock, err := w.acquireSlot(ctx, name, w.once...); !errors.Is(err, fencelock.ErrHeld) {
-				return lock, err
+	var due []string // the slots that wait for their attempt
+	for seen := 0; pauses.Sleep(ctx) == nil; {
+		if len(due) < attempts {
+			for names := range slices.Chunk(w.names(w.order.batch(1, window, seen)), option.MaxLook) {
+				due = append(due, w.candidates(ctx, names)...)
 			}
-			if left--; left == 0 {
-				size = attempts // we have checked at least so many
-				break
-			}
+			seen += window
 		}
-		done += size
+		n := min(attempts, len(due))
+		if lock, err := w.attemptEach(ctx, due[:n]); !errors.Is(err, fencelock.ErrHeld) {
+			return lock, err
+		}
+		due = due[n:]
 	}
 	return nil, ctx.Err()
 }

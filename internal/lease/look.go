@@ -3,63 +3,65 @@ package lease
 import (
 	"context"
 	"slices"
-
-	"github.com/fencelock/fencelock/internal/option"
 )
 
 // maxLooks is how many looks a Locker has under way at most. A look costs the server more than an
 // attempt, so those of a crowd would delay renewals. Further callers do not wait, but make attempts.
 const maxLooks = 64
 
-// Look returns nil if only an attempt tells whether a name is held.
-func (l *Locker) Look() option.Look {
-	if _, ok := l.driver.(Looker); !ok {
-		return nil
+// look is option.Look.Free. It reports no error, because the attempts that follow a failed look
+// report whatever concerns them.
+func (l *Locker) look(ctx context.Context, scope string, names []string) (free []string, answered bool) {
+	names = l.withoutEntries(scope, names)
+	if len(names) == 0 || !l.beginLook() {
+		return names, false
 	}
-	return l.look
-}
-
-func (l *Locker) look(ctx context.Context, names []string) ([]string, bool, error) {
-	l.mu.Lock()
-	if l.closed {
-		l.mu.Unlock()
-		return names, false, l.open.Err()
-	}
-	// TryAcquire would refuse these without a request.
-	names = slices.DeleteFunc(names, func(name string) bool { return l.entries[entryID{name: name}] != nil })
-	l.tasks.Add(1)
-	l.mu.Unlock()
-	defer l.tasks.Done()
-	defer l.looks.Add(-1)
-	if l.looks.Add(1) > maxLooks || len(names) < 2 { // for one name, an attempt is no dearer
-		return names, false, nil
-	}
+	defer l.endLook()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.open, cancel)()
 
 	keys := make([]string, len(names))
 	for i, name := range names {
 		keys[i] = l.Key(name)
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(l.open, cancel)()
-	var held []bool
-	if err := awaitAnswer(ctx, 0, func(ctx context.Context) (err error) { // no TTL depends on this answer
-		var scope string
-		if l.scoper != nil {
-			if scope, err = l.scoper.Scope(ctx); err != nil {
-				return err
-			}
-		}
-		held, err = l.driver.(Looker).Held(ctx, scope, keys)
+	var indexes []int
+	err := awaitAnswer(ctx, 0, func(ctx context.Context) (err error) { // no TTL depends on the answer
+		indexes, err = l.looker.Look(ctx, scope, keys)
 		return err
-	}); err != nil {
-		return names, false, err
+	})
+	if err != nil {
+		return names, false
 	}
-	left := names[:0]
-	for i, name := range names {
-		if !held[i] {
-			left = append(left, name)
-		}
+	for _, i := range indexes {
+		free = append(free, names[i])
 	}
-	return left, true, nil
+	return free, true
+}
+
+func (l *Locker) beginLook() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed || l.looks == maxLooks {
+		return false
+	}
+	l.looks++
+	l.tasks.Add(1)
+	return true
+}
+
+func (l *Locker) endLook() {
+	l.mu.Lock()
+	l.looks--
+	l.mu.Unlock()
+	l.tasks.Done()
+}
+
+// withoutEntries leaves out the names for which TryAcquire would return ErrHeld without a request.
+func (l *Locker) withoutEntries(scope string, names []string) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return !l.closed && l.entries[entryID{name: name, scope: scope}] != nil
+	})
 }

@@ -2,36 +2,32 @@ package option
 
 import "context"
 
-// MaxLook is how many names a Look takes at most. So a look costs the server only as much as a few
+// MaxLook is how many names a look takes at most. So it costs the server only as much as a few
 // attempts, and fits into one transaction of etcd.
 const MaxLook = 100
 
-// Look asks the server about several names in one request, and returns those that it has not seen
-// held, even after an error. answered is false if it has failed, or has sent no request. It takes
-// no lock, and may overwrite names.
-type Look func(ctx context.Context, names []string) (left []string, answered bool, err error)
+// Look lets package semaphore ask about many names in one request. The answer is only a hint: it
+// saves attempts, and grants nothing.
+type Look struct {
+	// For is the Locker itself, a pointer, which its constructor sets. A semaphore looks only if it
+	// was given that very Locker, because a wrapper may change the names, and must see each call.
+	For any
 
-// looks only grows while packages are initialized.
-var looks []func(locker any) Look
+	// After returns how many attempts a call makes before its first look. A constructor may set it.
+	// Otherwise a call makes one, from which it learns of the Look.
+	After func(slots int) int
 
-// RegisterLook says how to get the Look, if any, of a Locker of the type L. A backend calls it in
-// init. A method would not do, because a wrapper that embeds the Locker would inherit it.
-func RegisterLook[L any](of func(*L) Look) {
-	looks = append(looks, func(locker any) Look {
-		if l, ok := locker.(*L); ok {
-			return of(l)
-		}
-		return nil
-	})
+	// Free returns names that are worth an attempt, and none only if all are held. It may leave
+	// out further free names, so a caller whose attempts fail must ask again about the others. If
+	// it cannot tell, it returns all names. answered says that the server has replied.
+	//
+	// The engine sets Free if its driver is a lease.Looker.
+	Free func(ctx context.Context, scope string, names []string) (free []string, answered bool)
 }
 
-// LookOf returns the Look of locker, or nil. A wrapper has none, because it may change the names or
-// the ctx, and must see each call.
-func LookOf(locker any) Look {
-	for _, of := range looks {
-		if look := of(locker); look != nil {
-			return look
-		}
-	}
-	return nil
+// Receipt is what the engine tells package semaphore about an attempt. In the error, it would show
+// to observers, and a wrapper could drop it.
+type Receipt struct {
+	Scope       string // of the caller, for Look.Free; see lease.Scoper
+	RefusedHere bool   // the engine has refused the attempt without asking the server
 }

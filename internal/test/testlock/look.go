@@ -1,6 +1,7 @@
 package testlock
 
 import (
+	"crypto/rand"
 	"slices"
 	"strconv"
 	"testing"
@@ -12,10 +13,36 @@ import (
 	"github.com/fencelock/fencelock/internal/option"
 )
 
-// NotHeld returns the names that a semaphore on l would try.
+// LookOf makes an attempt for a name of its own, and returns the look that a semaphore on l would
+// then use.
+func LookOf(t testing.TB, l fencelock.Locker) func(names ...string) (free []string, answered bool) {
+	var look option.Look
+	var receipt option.Receipt
+	learn := func(s *option.Set) { look, s.Receipt = s.Look, &receipt }
+	if lock, err := l.TryAcquire(Long(t), rand.Text(), learn); err == nil {
+		Release(t, lock)
+	}
+	require.Same(t, l, look.For)
+	ctx := Long(t)
+	return func(names ...string) ([]string, bool) { return look.Free(ctx, receipt.Scope, names) }
+}
+
+// NotHeld returns the names that a semaphore on l would try if all of its attempts were refused,
+// in the given order.
 func NotHeld(t testing.TB, l fencelock.Locker, names ...string) []string {
-	left, _, _ := option.LookOf(l)(Long(t), slices.Clone(names))
-	return left
+	look, held := LookOf(t, l), names
+	for len(held) > 0 {
+		free, _ := look(held...)
+		if len(free) == 0 {
+			break
+		}
+		held = without(held, free)
+	}
+	return without(names, held)
+}
+
+func without(names, some []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(n string) bool { return slices.Contains(some, n) })
 }
 
 // SkipsHeld checks that a look of l skips just the names that holder has or keeps.

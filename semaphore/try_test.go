@@ -99,23 +99,83 @@ func TestAWaiterBehindAWrapperSoonFindsTheOnlyFreeSlot(t *testing.T) {
 	}
 }
 
-// At each moment, one slot is free.
-func TestACallerLooksAgainIfAnotherWasQuicker(t *testing.T) {
+// blind makes the looks of a Locker rule nothing out, as on a replica.
+func blind(o *option.Set) {
+	o.Look.Free = func(_ context.Context, _ string, names []string) ([]string, bool) { return names, false }
+}
+
+func TestAWaiterWhoseLooksTellNothingMakesOnlyItsUsualAttempts(t *testing.T) {
+	for n, perSecond := range map[int]int{20: 30, 3000: 340} {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			for i := range n {
+				server.Steal(slot("a", i), time.Hour)
+			}
+			var attempts atomic.Int32
+			count := func(o *option.Set) {
+				if o.Look.For != nil { // the engine applies the options, once for each attempt
+					attempts.Add(1)
+				}
+			}
+			acquireAsync(t.Context(), New(open(t, server), n), blind, count)
+			time.Sleep(time.Second)
+			attempts.Store(0)
+			time.Sleep(3 * time.Second)
+			require.InEpsilon(t, 3*perSecond, attempts.Load(), 0.1)
+		})
+	}
+}
+
+func TestTheLooksOfAWaiterAreFew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const n = 3000
 		server := mem.NewServer()
-		other := open(t, server)
-		taken := fill(t, other, 10)
-		require.NoError(t, taken[3].Release(t.Context()))
-		var yielded []string
-		w := waiter{Semaphore: New(open(t, server), 10), name: "a"}
-		for name := range w.candidates(t.Context(), newOrder(10).span(0, 10)) {
-			if yielded = append(yielded, name); len(yielded) == 1 {
-				require.NoError(t, taken[7].Release(t.Context()))
-				testlock.Acquire(t, other, name)
+		for i := range n {
+			server.Steal(slot("a", i), time.Hour)
+		}
+		var requests atomic.Int32
+		count := func(o *option.Set) {
+			requests.Add(1)
+			look := o.Look.Free
+			o.Look.Free = func(ctx context.Context, scope string, names []string) ([]string, bool) {
+				requests.Add(1)
+				return look(ctx, scope, names)
 			}
 		}
-		require.Equal(t, []string{slot("a", 3), slot("a", 7)}, yielded)
+		acquireAsync(t.Context(), New(open(t, server), n), count)
+		time.Sleep(time.Second)
+		requests.Store(0)
+		time.Sleep(time.Second)
+		require.InDelta(t, 20, requests.Load(), 4)
 	})
+}
+
+// Otherwise the alert FencelockAcquireFails would take the timeouts of its waiters for an outage.
+func TestAnObserverSeesARefusalForEachCallOfAFullSemaphore(t *testing.T) {
+	for _, heldHere := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var refusals, failures atomic.Int32
+			server := mem.NewServer()
+			l := distant(t, server, fencelock.Observe(func(_ context.Context, e fencelock.Event) {
+				switch {
+				case e.Err == nil || e.Abandoned:
+				case errors.Is(e.Err, fencelock.ErrHeld):
+					refusals.Add(1)
+				default:
+					failures.Add(1)
+				}
+			}))
+			holder := l
+			if !heldHere {
+				holder = open(t, server)
+			}
+			fill(t, holder, 50)
+			require.Equal(t, 100, overlappingCalls(t, New(l, 50)))
+			synctest.Wait()
+			require.GreaterOrEqual(t, refusals.Load(), int32(100))
+			require.Zero(t, failures.Load())
+		})
+	}
 }
 
 func TestSlotsOfThisProcessNeedNoRequest(t *testing.T) {
@@ -144,20 +204,21 @@ func TestWaitEndsIfThisProcessHasAllSlots(t *testing.T) {
 	})
 }
 
+// Without a limit, the looks of 2,000 callers delay the renewals of other locks until they are lost.
 func TestACrowdNeitherSendsALookEachNorWaitsForATurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := distant(t, mem.NewServer())
-		var unlooked atomic.Int32
-		for round := range int32(2) {
-			for range 100 {
+		look := testlock.LookOf(t, distant(t, mem.NewServer()))
+		for range 2 {
+			var unsent atomic.Int32
+			for range 2000 {
 				go func() {
-					if left, answered, err := option.LookOf(l)(t.Context(), []string{"a", "b"}); len(left) == 2 && !answered && err == nil {
-						unlooked.Add(1)
+					if free, answered := look("a", "b"); len(free) == 2 && !answered {
+						unsent.Add(1)
 					}
 				}()
 			}
 			synctest.Wait()
-			require.Equal(t, 36*(round+1), unlooked.Load())
+			require.EqualValues(t, 2000-64, unsent.Load())
 			time.Sleep(2 * trip)
 		}
 	})
