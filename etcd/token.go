@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -27,12 +28,9 @@ func tokensOf(revision int64, r lease.Request) (first, last fencelock.Token, err
 	}
 	last = first | (1<<tokenBits - 1)
 	if r.Min >= last {
-		return 0, 0, fmt.Errorf("%w: MinToken(%d) needs revision %d, but the cluster is at %d; "+
-			"if WithTxLock or TxLock has raised a SQL fence record of this name, restore nothing, "+
-			"but follow \"A record ahead of the tokens\" in docs/fencing.md; "+
-			"only if the cluster was restored from a snapshot, "+
-			"stop all its clients, take a new snapshot, and restore that one with etcdutl snapshot restore --bump-revision N --mark-compacted, "+
-			"which adds N to the revision; the old snapshot would erase all later writes", fencelock.ErrRegressed, r.Min, r.Min>>tokenBits+1, revision)
+		return 0, 0, fmt.Errorf("%w: a token above %d needs revision %d, but the cluster is at %d%s",
+			fencelock.ErrRegressed, r.Min, r.Min>>tokenBits+1, revision,
+			checkup.See("docs/README.md#tokens-are-too-low"))
 	}
 	first = max(first, r.Min+1)
 	return first, min(last, first+fencelock.Token(max(1, r.Tokens))-1), nil

@@ -165,7 +165,7 @@ func TestBadPoolsAreRefused(t *testing.T) {
 		l := open(t, make, missing)
 		_, err = l.Acquire(long(t), "n")
 		require.ErrorContains(t, err, "mysql.Migrate", style)
-		require.ErrorContains(t, err, "mysql/schema.sql")
+		require.ErrorContains(t, err, "#tables-are-missing")
 		require.NotErrorIs(t, err, fencelock.ErrHeld)
 	}
 	_, err := mysql.NewFence(nil)

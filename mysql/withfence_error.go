@@ -57,7 +57,7 @@ func (g admitStep) admissionLost(ctx context.Context, fnErr, cause error) error 
 	case ended:
 		return errors.Join(fnErr, ErrTxEnded)
 	case ctx.Err() == nil && connectionBroken(cause) && saysConnectionEnded(fnErr):
-		return g.wrap(explainBrokenTx(fnErr))
+		return g.wrap(sqlkit.ExplainBrokenTx(fnErr))
 	case !isAnswer(fnErr):
 		return fnErr
 	case ctx.Err() != nil:

@@ -153,7 +153,7 @@ func TestAnErrorWithRowsLeftOpenIsOnlyQuoted(t *testing.T) {
 		return errSoldOut
 	})
 	requireOutdated(t, err, errSoldOut)
-	require.ErrorContains(t, err, "rows open")
+	require.ErrorContains(t, err, "#a-transaction-loses-its-connection")
 	require.Empty(t, written())
 }
 

@@ -197,7 +197,7 @@ func TestEachKindOfAttemptLosesItsLockInAPause(t *testing.T) {
 				require.NoError(t, mysql.WithTxLock(long(t), other, name, nothing, patient))
 				return nil
 			}, patient, mysql.IdleTimeout(2*time.Second))
-			require.ErrorContains(t, err, "IdleTimeout")
+			require.ErrorContains(t, err, "#a-transaction-loses-its-connection")
 			require.NotErrorIs(t, err, mysql.ErrCommitUnknown)
 			require.Empty(t, s.Strings("SELECT n FROM t"))
 		})

@@ -92,8 +92,7 @@ func TestAdmitDoesNotWaitForeverForAnotherTransaction(t *testing.T) {
 	ctx, cancel := context.WithTimeout(long(t), 20*time.Second)
 	defer cancel()
 	err := newFence(t, begin(t, pool)).Admit(ctx, "n", 6)
-	require.ErrorContains(t, err, "idle_in_transaction_session_timeout")
-	require.ErrorContains(t, err, "IdleTimeout", "WithFence overrides that setting")
+	require.ErrorContains(t, err, "#a-fence-times-out")
 	require.NotErrorIs(t, err, fencelock.ErrStale)
 	require.NoError(t, hangs.Rollback(long(t)))
 

@@ -20,7 +20,7 @@ func TestMigrateUpgradesFormat1(t *testing.T) {
 	pool := connect(t, db.URL(), param("default_transaction_isolation", "serializable"))
 	createFormat1(t, pool, "fencelock_")
 	_, err := open(t, pool).Acquire(long(t), "n")
-	require.ErrorContains(t, err, "earlier format")
+	require.ErrorContains(t, err, "out of date")
 	steps := make(chan string, 100)
 	var all sync.WaitGroup
 	for range 6 {

@@ -14,7 +14,7 @@ import (
 
 var errTransactionPooling = errors.New("the pool connects through a pooler, such as PgBouncer or Pgpool-II, that can use another server session for each " +
 	"transaction or statement, but this kind of lock needs a session that stays the same; use NewLease or TxLock " +
-	"(for the command, a URL without +advisory or +row), connect to the server directly, or set pool_mode=session")
+	"(for the command, a URL without +advisory or +row)")
 
 // pooledBySession is for a connection c to a pooler. It returns the process of the server that serves c until c is closed, or
 // errTransactionPooling if the pooler may use another process for each transaction. To find out, a second connection begins

@@ -280,18 +280,19 @@ func TestSeededFaultsRepeatNoSlotAndHideNoLoss(t *testing.T) {
 	}
 }
 
-// On MySQL, thousands of jobs that are due at once can keep the default pool busy for that long.
-func TestAClaimThatOutlastsTheMarginNamesPoolSize(t *testing.T) {
+// The server may be down or overloaded, and only some backends have a pool.
+func TestAClaimThatOutlastsTheMarginPointsToItsCauses(t *testing.T) {
 	inFleet(t, minute, func(f *fleet) {
 		err := f.run(f.distant(2*margin), 1, 0, nil)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, "PoolSize")
+		require.ErrorContains(t, err, "#a-claim-gets-no-answer")
+		require.NotContains(t, err.Error(), "PoolSize")
 
 		ctx, cancel := context.WithDeadline(f.t.Context(), f.due(2).Add(second))
 		defer cancel()
 		err = schedule.Run(ctx, f.distant(2*margin), "report", f.due(2), f.due(3), f.job(nil))
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.NotContains(t, err.Error(), "PoolSize", "the caller's own deadline has passed")
+		require.NotContains(t, err.Error(), "no answer", "the caller's own deadline has passed")
 		require.Empty(t, f.ran)
 	})
 }

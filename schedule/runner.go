@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/option"
 )
 
@@ -62,8 +63,8 @@ func (r *runner) claim(ctx context.Context, s slot) (won bool, err error) {
 		return false, r.settings.check(s) // the server has chosen its TTL by now
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the margin is over
-		return false, fmt.Errorf("%w; if the server is up, too many jobs may be due at once; "+
-			"with OpenLease of a SQL package, raise PoolSize", err)
+		return false, fmt.Errorf("%w; the claim got no answer within the margin%s",
+			err, checkup.See("docs/README.md#a-claim-gets-no-answer"))
 	}
 	if err != nil {
 		return false, err

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/lease"
 )
 
@@ -29,8 +30,8 @@ func tokensOf(zxid int64, min fencelock.Token, n int) (first, last fencelock.Tok
 	}
 	last = first + 1<<tokenBits - 1
 	if last <= min {
-		return 0, 0, fmt.Errorf("%w: the greatest token of the ensemble is %d now, which is not above MinToken(%d); "+
-			"check whether the ensemble was restored from a copy or set up anew, because its tokens then start lower", fencelock.ErrRegressed, last, min)
+		return 0, 0, fmt.Errorf("%w: a token above %d is needed, but the ensemble is at %d%s",
+			fencelock.ErrRegressed, min, last, checkup.See("docs/README.md#tokens-are-too-low"))
 	}
 	first = max(first, min+1)
 	if n > 0 && last-first >= fencelock.Token(n) {

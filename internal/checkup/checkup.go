@@ -61,9 +61,13 @@ func Forbidden(err error, fix string) Answer {
 
 // Steps returns the end of a fix whose procedure stands in a section of the manual, such as
 // "docs/redis.md#persistence".
-func Steps(section string) string {
-	return "; follow the steps in https://github.com/fencelock/fencelock/blob/main/" + section
-}
+func Steps(section string) string { return "; follow the steps in " + manual + section }
+
+// See returns the end of an error that has several possible causes. section lists them, under
+// Troubleshooting in the manual.
+func See(section string) string { return " (see " + manual + section + ")" }
+
+const manual = "https://github.com/fencelock/fencelock/blob/main/"
 
 // AskAboutPromotion begins the fix for a primary that misses its replica. After a failover, the
 // wait for that replica is all that keeps the former primary from granting locks.

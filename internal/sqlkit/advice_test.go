@@ -9,9 +9,10 @@ import (
 	"github.com/fencelock/fencelock/internal/sqlkit"
 )
 
-// A holder that was paused has right code, and would search it in vain for the other causes.
-func TestABrokenTransactionNamesAPauseAsACause(t *testing.T) {
+// After a crash of the server, a user would search right code in vain for the other causes.
+func TestABrokenTransactionPointsToItsCausesAndBlamesNone(t *testing.T) {
 	err := sqlkit.ExplainBrokenTx(io.EOF)
 	require.ErrorIs(t, err, io.EOF)
-	require.ErrorContains(t, err, "paused")
+	require.ErrorContains(t, err, "#a-transaction-loses-its-connection")
+	require.NotContains(t, err.Error(), "IdleTimeout")
 }

@@ -180,7 +180,7 @@ func (c Client) anIdleTransactionIsReportedAsSuch(t *testing.T, db *testserver.P
 			"unnoticed":          func(q Query) error { _ = outstay(q); _ = write("late")(q); return nil },
 		} {
 			err := c.open(t, url)(t.Context(), "x", 1, fn, pg.IdleTimeout(idle))
-			require.ErrorContains(t, err, "IdleTimeout", what)
+			require.ErrorContains(t, err, "#a-transaction-loses-its-connection", what)
 			require.NotErrorIs(t, err, pg.ErrCommitUnknown, what)
 		}
 		errOwn := errors.New("the function's own error")
@@ -190,7 +190,7 @@ func (c Client) anIdleTransactionIsReportedAsSuch(t *testing.T, db *testserver.P
 		if !errors.Is(err, errOwn) && time.Since(returned) >= idle {
 			// In a stall, the server also ends the transaction that admits the token again.
 			require.ErrorContains(t, err, errOwn.Error())
-			require.ErrorContains(t, err, "IdleTimeout")
+			require.ErrorContains(t, err, "#a-transaction-loses-its-connection")
 			return
 		}
 		require.Same(t, errOwn, err)

@@ -95,6 +95,6 @@ func (f FanOut) nestedCallsEnd(t *testing.T) {
 	with := func(fn func() error) func() error {
 		return func() error { return f.WithFence(ctx, "nested", 1, fn, f.IdleTimeout(time.Second)) }
 	}
-	require.ErrorContains(t, with(with(with(func() error { return nil })))(), "IdleTimeout")
+	require.ErrorContains(t, with(with(with(func() error { return nil })))(), "#a-transaction-loses-its-connection")
 	require.NoError(t, ctx.Err())
 }

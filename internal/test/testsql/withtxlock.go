@@ -239,12 +239,10 @@ func (t txTest) reportsTheEnd() {
 	t.requireCount(0)
 }
 
-// requireCauses checks that err lists what can make a connection useless before the commit.
+// requireCauses checks that err points to what can make a connection useless before the commit.
 func (t txTest) requireCauses(err error) {
 	t.Helper()
-	for _, cause := range []string{"IdleTimeout", "slow work", "nested call", "through the pool", "rows open"} {
-		require.ErrorContains(t, err, cause)
-	}
+	require.ErrorContains(t, err, "#a-transaction-loses-its-connection")
 }
 
 func (t txTest) rowsLeftOpen() {
