@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
-	"github.com/fencelock/fencelock/internal/checkup"
 	"github.com/fencelock/fencelock/internal/option"
 )
 
@@ -63,8 +62,8 @@ func (r *runner) claim(ctx context.Context, s slot) (won bool, err error) {
 		return false, r.settings.check(s) // the server has chosen its TTL by now
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the margin is over
-		return false, fmt.Errorf("%w; the claim got no answer within the margin%s",
-			err, checkup.See("docs/README.md#a-claim-gets-no-answer"))
+		return false, fmt.Errorf("%w; the claim got no answer within the margin (see "+
+			"https://github.com/fencelock/fencelock/blob/main/docs/README.md#a-claim-gets-no-answer)", err)
 	}
 	if err != nil {
 		return false, err

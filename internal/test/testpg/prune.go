@@ -77,7 +77,7 @@ func (x txLocks) laterPruneFindsASkippedRecord(t *testing.T) {
 	db.Exec("UPDATE fencelock_locks SET token = 1")
 	reader, err := pgx.Connect(ctx, db.URL())
 	require.NoError(t, err)
-	defer reader.Close(ctx)
+	defer func() { _ = reader.Close(ctx) }()
 	const lock = "BEGIN; SELECT FROM fencelock_fences WHERE name = 'fencelock/locked' FOR SHARE"
 	_, err = reader.Exec(ctx, lock)
 	require.NoError(t, err)
