@@ -65,6 +65,7 @@ func upgrade(t *testing.T, binary string, c peer.Config) {
 		t.Run("WithTxLock", func(t *testing.T) { excludeOldLocks(t, with, "tx", old, restarted) })
 	}
 	t.Run("SeveralNames", func(t *testing.T) { shareNames(t, openWriteAll(t, c), old) })
+	t.Run("Semaphore", func(t *testing.T) { shareSlots(t, old, present) })
 	t.Run("Contention", func(t *testing.T) { contend(t, old, present, restarted, startPresent(t, c)) })
 }
 

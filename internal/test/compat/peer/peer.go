@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/fencelock/fencelock"
+	"github.com/fencelock/fencelock/semaphore"
 )
 
 // timeout limits each request.
@@ -99,6 +100,7 @@ type Request struct {
 	Token fencelock.Token
 	Value string
 
+	Slots   int // if positive, Acquire and TryAcquire use a semaphore, and Reply.Value is the slot
 	Shared  bool
 	MinHold time.Duration
 	TTL     time.Duration // 0: the default
@@ -175,9 +177,12 @@ func (p *Peer) Do(r Request, reply *Reply) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	var err error
-	if r.Op == Get {
+	switch {
+	case r.Op == Get:
 		reply.Value, err = p.backend.Read(ctx, r.Name)
-	} else {
+	case r.Slots > 0:
+		reply.Value, reply.Token, err = p.takeSlot(ctx, r)
+	default:
 		reply.Token, err = p.do(ctx, r)
 	}
 	switch {
@@ -229,6 +234,20 @@ func (p *Peer) do(ctx context.Context, r Request) (fencelock.Token, error) {
 		return p.backend.Tokens.Next(ctx, r.Name)
 	}
 	return 0, fmt.Errorf("unknown operation %q", r.Op)
+}
+
+func (p *Peer) takeSlot(ctx context.Context, r Request) (string, fencelock.Token, error) {
+	s := semaphore.New(p.backend.Locker, r.Slots)
+	acquire := s.Acquire
+	if r.Op == TryAcquire {
+		acquire = s.TryAcquire
+	}
+	lock, err := acquire(ctx, r.Name, options(r)...)
+	if err != nil {
+		return "", 0, err
+	}
+	token, err := p.remember(lock, nil)
+	return lock.Name(), token, err
 }
 
 func (p *Peer) remember(lock fencelock.Lock, err error) (fencelock.Token, error) {
