@@ -23,7 +23,11 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer pool.Close()
-	defer locker.Close(context.Background())
+	defer func() {
+		closing, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = locker.Close(closing) // what it cannot clean up expires
+	}()
 	conn := stdlib.OpenDB(*pool.Config().ConnConfig) // pool itself opens no connection
 	defer conn.Close()
 	conn.SetMaxOpenConns(8) // to size it, see docs/reference.md#the-size-of-your-pool

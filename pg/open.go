@@ -27,19 +27,22 @@ const openConnectTimeout = 8 * time.Second
 //	defer locker.Close(context.Background())
 //	err = pg.Migrate(ctx, pool) // creates the tables
 //
-// The default TTL is 45 s, which outlasts a failover of 15 s. opts apply only to the Locker, so
-// pass [Schema], [TablePrefix] and fencelock.Prefix to the other calls that take them, too.
+// opts are those of [OpenLease], and apply only to the Locker. So pass [Schema], [TablePrefix] and
+// fencelock.Prefix to the other calls that take them, too. The default TTL is 45 s, which outlasts
+// a failover of 15 s. In an outage, the Locker's Close can take a whole TTL, so give it a deadline
+// if your shutdown has one.
 //
-// url is a URL or keyword/value pairs, as for pgxpool.New. By default, pool_max_conns is 8, and
-// connect_timeout is 8 s, also in place of 0. The Locker opens up to nine more connections.
+// url is a URL or keyword/value pairs, as for pgxpool.New. By default, connect_timeout is 8 s, also
+// in place of 0, pool_max_conns is 8, and the Locker opens up to nine more connections.
 //
 // Open does not wait for the server, so it fails only for a bad url or option. Percent-encode a
 // URL's user, password and database. Open refuses a bare @ there, to keep passwords out of errors.
 //
 // Connections use [sqldial.Dialer], so a partition of over 5 s can end them. Therefore do not give
 // the pool to [NewAdvisory] or [NewRow]. For a tracer or a hook, follow the example of [OpenLease].
-// For a *sql.DB, call stdlib.OpenDB(*pool.Config().ConnConfig), because one from
-// stdlib.OpenDBFromPool can stay on a former primary.
+//
+// For a *sql.DB, call stdlib.OpenDB(*pool.Config().ConnConfig), and limit it with SetMaxOpenConns
+// and SetMaxIdleConns. One from stdlib.OpenDBFromPool can stay on a former primary.
 func Open(url string, opts ...fencelock.Option) (*Locker, *pgxpool.Pool, error) {
 	config, err := configFor(url)
 	if err != nil {

@@ -29,7 +29,7 @@ var (
 	// freeText matches the start of a parameter whose value can have an @. The last alternative is
 	// for the server's settings, such as application_name or app.tenant.
 	freeText = regexp.MustCompile(`^(user|password|host|dbname|database|options|role|service|` +
-		`passfile|servicefile|(ssl|krb)[a-z]+|[a-z]+[_.][\w.]+)=`)
+		`passfile|servicefile|(ssl|krb)[a-z]+|\w+[_.][\w.]+)=`)
 )
 
 // parseAddress is pgxpool.ParseConfig, but no error of it or of a login shows the password.
@@ -75,8 +75,8 @@ func hasStrayAt(address string) bool {
 	return strings.Contains(hostsAndDatabase, "@")
 }
 
-// hasStrayPassword finds a wrong separator, an empty value as in "user= password=p", and a URL of
-// another scheme, which pgx takes for the name of a parameter.
+// hasStrayPassword finds a wrong separator, an empty value as in "user= password=p", a URL as the
+// value of host or dbname, and a URL of another scheme, which pgx takes for a parameter's name.
 func hasStrayPassword(config *pgconn.Config) bool {
 	for name := range config.RuntimeParams {
 		if !parameterName.MatchString(name) {
@@ -87,7 +87,8 @@ func hasStrayPassword(config *pgconn.Config) bool {
 	for _, fallback := range config.Fallbacks {
 		shown = append(shown, fallback.Host)
 	}
-	return passwordKey.MatchString(strings.Join(shown, ","))
+	text := strings.Join(shown, ",")
+	return passwordKey.MatchString(text) || strings.Contains(text, "://")
 }
 
 // withoutPassword removes the address from an error of pgx, which cannot always mask its password.
@@ -106,7 +107,7 @@ func withoutPassword(address string, err error) error {
 	endIsUnknown := passwordKey.MatchString(address) || !isURL && strings.Contains(address, "@")
 	if endIsUnknown && strings.Contains(text, `"`) {
 		reason, _, _ := strings.Cut(text, " (")
-		return fmt.Errorf("%s; %w", reason, errStrayPassword)
+		return fmt.Errorf("%s (the details are hidden, because they could show a password)", reason)
 	}
 	return parseErr
 }

@@ -56,6 +56,8 @@ func TestNoErrorOfOpenOrOfALoginShowsAPassword(t *testing.T) {
 		"host=db user= password=PASSWORD",
 		"host=db connect_timeout= password=PASSWORD",
 		"host=db;password=PASSWORD",
+		"host=db dbname=postgres://app:PASSWORD@db/shop",
+		"host=postgres://app:PASSWORD@db/shop user=app",
 	} {
 		shown := 0
 		for password := range testpassword.Unescaped() {
@@ -105,6 +107,7 @@ func TestOpenReadsAnUnusualAddressAsPgxDoes(t *testing.T) {
 		"postgres://app:secret@[::1]:5432,db2/shop%40eu",
 		"postgres://db:5432/shop?user=app@corp.iam&password=a@b/c",
 		"postgres://app:secret@db?application_name=api@host-1&app.tenant=a@b.example",
+		"postgres://app:secret@db?myApp2.user=a@b",
 		"postgres://app:secret@db/shop?options=-c%20role%3Da@b&lc_monetary=de_DE@euro&TimeZone=UTC",
 		"postgres://app:secret@/shop?host=/run/postgresql@17/main&passfile=/home/a@b/.pgpass",
 		"postgres://app:secret@%2Frun%2Fpostgresql%4017/shop",
@@ -145,5 +148,6 @@ func TestATypoKeepsTheReasonOfPgx(t *testing.T) {
 	} {
 		_, err := parsed(t, address)
 		assert.ErrorContains(t, err, want, address)
+		assert.NotContains(t, fmt.Sprint(err), "may have run", "the password is not to blame")
 	}
 }

@@ -40,8 +40,10 @@ var autocommitName = regexp.MustCompile(`(?i)\bautocommit$`)
 //	defer locker.Close(context.Background())
 //	err = mysql.Migrate(ctx, db) // creates the tables
 //
-// The default TTL is 45 s, which outlasts a failover of 15 s. opts apply only to the Locker, so
-// pass [mysql.TablePrefix] and fencelock.Prefix to the other calls that take them, too.
+// opts are those of [mysql.OpenLease], such as [mysql.PoolSize], and apply only to the Locker. So
+// pass [mysql.TablePrefix] and fencelock.Prefix to the other calls that take them, too. The default
+// TTL is 45 s, which outlasts a failover of 15 s. In an outage, the Locker's Close can take a whole
+// TTL, so give it a deadline if your shutdown has one.
 //
 // By default, the DSN's autocommit is 1, and its timeout is 5 s, also in place of 0. The pool has
 // up to eight connections, and the Locker eight more. The pool replaces a connection after a
@@ -50,9 +52,9 @@ var autocommitName = regexp.MustCompile(`(?i)\bautocommit$`)
 //
 // Open sends nothing, so it fails only for a bad dsn or option.
 //
-// The network "tcp" uses [sqldial.Dialer], even if you have registered another dialer for it. A
-// partition of over 5 s can end its connections, so do not give the pool to [mysql.NewAdvisory] or
-// [mysql.NewRow]. For a tracer or a hook, follow the example of [mysql.OpenLease].
+// The networks tcp, tcp4 and tcp6 use [sqldial.Dialer], even if you have registered another dialer
+// for them. A partition of over 5 s can end its connections, so do not give the pool to
+// [mysql.NewAdvisory] or [mysql.NewRow]. For a tracer or a hook, follow the example of OpenLease.
 func Open(dsn string, opts ...fencelock.Option) (*mysql.Locker, *sql.DB, error) {
 	config, err := configFor(dsn)
 	if err != nil {
@@ -79,7 +81,8 @@ func configFor(dsn string) (*sqldriver.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if config.Net == "tcp" { // DialFunc would replace the dialer that is registered for another one
+	switch config.Net {
+	case "tcp", "tcp4", "tcp6": // DialFunc would replace the registered dialer of another network
 		config.DialFunc = sqldial.Dialer{}.DialContext
 	}
 	if config.Timeout <= 0 {

@@ -150,6 +150,14 @@ func TestThePoolPassesOnARefusedWrite(t *testing.T) {
 }
 
 // Tunnels and the connectors of cloud providers register such a network.
+func TestEachKindOfTCPGetsOurDialer(t *testing.T) {
+	for _, network := range []string{"tcp", "tcp4", "tcp6"} {
+		c, err := configFor("app@" + network + "(db:3306)/shop")
+		require.NoError(t, err)
+		assert.NotNil(t, c.DialFunc, network)
+	}
+}
+
 func TestANetworkKeepsItsRegisteredDialer(t *testing.T) {
 	t.Parallel()
 	sqldriver.RegisterDialContext("tunnel", func(ctx context.Context, addr string) (net.Conn, error) {
