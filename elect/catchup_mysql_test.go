@@ -38,11 +38,11 @@ func openMySQLBooks(t *testing.T, params string) mysqlBooks {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	require.NoError(t, mysql.Migrate(t.Context(), db))
-	server.Exec("CREATE TABLE accounts (id bigint PRIMARY KEY, fee bigint NOT NULL)")
+	server.Exec("CREATE TABLE accounts (id bigint PRIMARY KEY, opened date, fee bigint NOT NULL)")
 	server.Exec("CREATE TABLE fees (account bigint NOT NULL, day date NOT NULL, amount bigint)")
 	server.Exec("CREATE TABLE billed_days (day date PRIMARY KEY)")
 	server.Exec("INSERT INTO billed_days VALUES ('2027-02-02')")
-	server.Exec("INSERT INTO accounts VALUES (1, 1)")
+	server.Exec("INSERT INTO accounts VALUES (1, '2026-01-01', 1)")
 	return mysqlBooks{server, t, db}
 }
 
@@ -82,6 +82,16 @@ func TestTheMySQLExampleBillsEachDueDayOnce(t *testing.T) {
 		all.Wait()
 		require.Equal(t, 10, books.billedDays(), params)
 	}
+}
+
+func TestALateDayOfTheMySQLExampleSparesANewerAccount(t *testing.T) {
+	books := openMySQLBooks(t, "")
+	books.passDays(2)
+	books.Exec("INSERT INTO accounts VALUES (2, '2027-02-02', 1)")
+	for range 2 {
+		require.NoError(t, mysqlBilling{books.db}.billNextDay(t.Context(), 1))
+	}
+	require.Equal(t, []string{"2027-02-02"}, books.Strings("SELECT day FROM fees WHERE account = 2"))
 }
 
 func TestTheMySQLExampleFailsWithoutItsFirstRow(t *testing.T) {

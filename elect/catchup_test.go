@@ -34,11 +34,11 @@ func billingDatabase(t *testing.T) (*testserver.Postgres, *pgxpool.Pool) {
 	t.Cleanup(pool.Close)
 	require.NoError(t, pg.Migrate(t.Context(), pool))
 	_, err = pool.Exec(t.Context(), `
-		CREATE TABLE accounts (id bigint PRIMARY KEY, fee bigint NOT NULL);
+		CREATE TABLE accounts (id bigint PRIMARY KEY, opened date NOT NULL, fee bigint NOT NULL);
 		CREATE TABLE fees (account bigint NOT NULL, day date NOT NULL, amount bigint NOT NULL);
 		CREATE TABLE billed_days (day date PRIMARY KEY);
 		INSERT INTO billed_days VALUES ('2027-01-29');
-		INSERT INTO accounts VALUES (1, 1);
+		INSERT INTO accounts VALUES (1, '2026-01-01', 1);
 		CREATE TABLE clock AS SELECT timestamptz '2027-01-29 23:59Z' AS now;
 		CREATE SCHEMA fake;
 		CREATE FUNCTION fake.now() RETURNS timestamptz LANGUAGE sql AS 'SELECT now FROM clock'`)
@@ -89,6 +89,17 @@ func TestTheExampleBillsEachDueDayOnce(t *testing.T) {
 	}
 	all.Wait()
 	require.Equal(t, 10, billedDays(t, pool))
+}
+
+func TestALateDayOfTheExampleSparesANewerAccount(t *testing.T) {
+	db, pool := billingDatabase(t)
+	passDays(db, 2)
+	db.Exec("INSERT INTO accounts VALUES (2, '2027-01-31', 1)")
+	for range 2 {
+		require.NoError(t, billing{pool}.billNextDay(t.Context(), 1))
+	}
+	charged := db.Strings("SELECT day::text FROM fees WHERE account = 2")
+	require.Equal(t, []string{"2027-01-31"}, charged)
 }
 
 func TestTheExampleFailsWithoutItsFirstRow(t *testing.T) {

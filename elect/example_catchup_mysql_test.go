@@ -19,10 +19,13 @@ import (
 // after the last one in a table, and stores it in the transaction of the work. A day that keeps
 // failing holds up the later ones. It needs the tables of mysql.Migrate, and these:
 //
-//	CREATE TABLE accounts (id bigint PRIMARY KEY, fee bigint NOT NULL);
+//	CREATE TABLE accounts (id bigint PRIMARY KEY, opened date NOT NULL, fee bigint NOT NULL);
 //	CREATE TABLE fees (account bigint NOT NULL, day date NOT NULL, amount bigint NOT NULL);
 //	CREATE TABLE billed_days (day date PRIMARY KEY);
-//	INSERT INTO billed_days VALUES ('2026-12-31'); -- billing begins on the next day
+//	INSERT INTO billed_days VALUES (UTC_DATE() - INTERVAL 1 DAY); -- billing begins today
+//
+// A day that is billed late sees the data of today. So it leaves out the accounts that are newer,
+// and a fee that can change needs a date, too.
 //
 // Billing only adds rows, because a job that locks one account could overwrite an UPDATE of all
 // balances; see docs/sql.md#bulk-updates. The price is that no balance includes the fees. Subtract
@@ -70,7 +73,8 @@ func (b mysqlBilling) billNextDay(ctx context.Context, token fencelock.Token) er
 		if _, err := tx.ExecContext(ctx, `INSERT INTO billed_days VALUES (?)`, day); err != nil {
 			return err
 		}
-		_, err := tx.ExecContext(ctx, `INSERT INTO fees SELECT id, ?, fee FROM accounts`, day)
+		const charge = `INSERT INTO fees SELECT id, ?, fee FROM accounts WHERE opened <= ?`
+		_, err := tx.ExecContext(ctx, charge, day, day)
 		return err
 	}, mysql.Isolation(sql.LevelReadCommitted)) // otherwise the INSERT locks all accounts
 }

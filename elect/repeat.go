@@ -13,14 +13,21 @@ import (
 	"github.com/fencelock/fencelock/internal/option"
 )
 
-// hangGrace is how long a step may outlast its timeout before Repeat reports it.
-const hangGrace = 10 * time.Second
+const (
+	// hangGrace is how long a step may outlast its timeout before Repeat reports it.
+	hangGrace = 10 * time.Second
 
-// Timing sets the pace of [Election.Repeat]. Both fields must be positive.
+	// repeatWait is how long one attempt of Repeat waits for the lock. Acquire repeats unanswered
+	// requests until its wait is over, so only then can we report a silent server.
+	repeatWait = time.Minute
+)
+
+// Timing sets the pace of [Election.Repeat]. Both fields need a unit, so a value below a
+// microsecond is refused.
 type Timing struct {
 	// Interval is the time from the start of one step to the start of the next. A longer step
-	// delays the next one. A retry also waits this long, so prefer a short interval, and let the
-	// step check whether work is due.
+	// delays the next one. A retry waits until the next step is due, and up to 5 s more. So prefer
+	// a short interval, and let the step check whether work is due.
 	Interval time.Duration
 
 	// Timeout is how long the ctx of a step lasts at most. A step that loops over a backlog should
@@ -37,13 +44,15 @@ type Timing struct {
 //
 // Each new leader starts with a step, so an interval of 24 hours does not mean once a day. Let each
 // step find its work in your data, as the catch-up example does. Send the token with every read and
-// write; see [fencelock.Fence]. If you keep state between steps, drop it when the token changes,
-// because another process may have led meanwhile.
+// write; see [fencelock.Fence]. All steps of one term get the same token, so do not use a strict
+// fence. If you keep state between steps, drop it when the token changes, because another process
+// may have led meanwhile.
 //
 // If step returns an error, Repeat logs it with [slog.Default], steps down when the next step is
 // due, and rejoins the election. So a healthy process can take over, and its greater token fences
 // off a late write of the failed step. To keep the lead after a harmless error, return nil. Always
-// return the fence's [fencelock.ErrStale], after which Repeat steps down at once.
+// return a fence's [fencelock.ErrStale] for the token. Repeat then steps down at once, and the next
+// step can follow within seconds, whatever the interval is.
 //
 // If an attempt to get the lock fails, even for a wrong password, Repeat logs that and keeps
 // trying. It gives up only if an argument is invalid, or if the Locker returns
@@ -55,7 +64,7 @@ func (e *Election) Repeat(
 	ctx context.Context, timing Timing, step func(ctx context.Context, token fencelock.Token) error,
 ) error {
 	r := repeater{Election: e, Timing: timing, step: step}
-	// The pause grows until a step succeeds, so that even a follower that polls gets its turn.
+	// The pause grows with each failure, so that even a follower that polls gets its turn.
 	r.pauses = backoff.Backoff{Min: max(r.Interval, minPause), Max: maxPause, Jitter: backoff.Half}
 	err := r.campaign(ctx)
 	if err != nil { // a go statement would drop it
@@ -76,9 +85,9 @@ type repeater struct {
 
 // campaign leads whenever it gets the lock, until ctx ends or no attempt can succeed anymore.
 func (r *repeater) campaign(ctx context.Context) error {
-	if r.Interval <= 0 || r.Timeout <= 0 {
-		return fmt.Errorf("fencelock: elect: Interval (%v) and Timeout (%v) must be positive",
-			r.Interval, r.Timeout)
+	if min(r.Interval, r.Timeout) < time.Microsecond {
+		return fmt.Errorf("fencelock: elect: Interval (%v) and Timeout (%v) must be positive and "+
+			"have a unit, as in 60*time.Second", r.Interval, r.Timeout)
 	}
 	if err := r.enter(r.step); err != nil {
 		return err
@@ -98,7 +107,9 @@ func (r *repeater) campaign(ctx context.Context) error {
 			return nil // a shutdown is no failure
 		case led && isLost:
 			r.log(ctx, slog.LevelError, "this process has lost a leadership", lost)
-		case led, errors.Is(err, fencelock.ErrHeld): // it has stepped down, or another one leads
+		case led: // it has stepped down
+		case errors.Is(err, fencelock.ErrHeld):
+			r.pauses.Reset() // another process has had its turn
 		case option.IsInvalid(err),
 			errors.Is(err, fencelock.ErrClosed), errors.Is(err, fencelock.ErrRegressed):
 			return err
@@ -118,7 +129,7 @@ func (r *repeater) wait() fencelock.Option {
 	if r.Interval >= maxPause {
 		return fencelock.Wait(0)
 	}
-	return fencelock.Wait(maxWait)
+	return fencelock.Wait(repeatWait)
 }
 
 // lead makes the steps of one term, until one of them fails or ctx ends.

@@ -165,7 +165,7 @@ func TestAFollowerWaitsAtTheServerOnlyIfStepsAreFrequent(t *testing.T) {
 		withFleet(t, func(t *testing.T, f *fleet) {
 			stopLeader := f.start(0, interval, ignore)
 			f.start(1, interval, ignore)
-			before, _ := f.after(time.Minute + time.Second)
+			before, _ := f.after(repeatWait/2 + time.Second)
 			require.NoError(t, stopLeader())
 			steps, _ := f.after(0)
 			require.Equal(t, waits, len(steps) > len(before))
@@ -274,6 +274,22 @@ func TestRepeatLogsAndOutlastsEachOutage(t *testing.T) {
 	})
 }
 
+func TestRepeatLogsAServerThatDoesNotAnswer(t *testing.T) {
+	for _, interval := range []time.Duration{time.Second, time.Minute} {
+		withFleet(t, func(t *testing.T, f *fleet) {
+			f.server.Steal("a", time.Hour)
+			locker := open(t, f.server)
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+			defer cancel()
+			time.AfterFunc(time.Minute, locker.Link().BlackHole)
+			defer locker.Link().Heal()
+			require.NoError(t, New(locker, "a").Repeat(ctx, Timing{interval, time.Hour}, ignore))
+			_, logged := f.after(0)
+			require.Contains(t, logged, "cannot join an election", interval)
+		})
+	}
+}
+
 func TestAFollowerOfRepeatWaitsForDaysWithoutALogLine(t *testing.T) {
 	withFleet(t, func(t *testing.T, f *fleet) {
 		f.server.Steal("a", 2*maxWait)
@@ -345,8 +361,8 @@ func TestRepeatReturnsAndLogsWhatCanNeverWork(t *testing.T) {
 			return &fencelock.StaleError{Name: "a", Have: token, Want: 1 << 62}
 		}
 		for want, err := range map[string]error{
-			"Interval (0s)":         New(locker, "a").Repeat(ctx, Timing{Timeout: 1}, ignore),
-			"Timeout (0s)":          New(locker, "a").Repeat(ctx, Timing{Interval: 1}, ignore),
+			"Interval (60ns)":       New(locker, "a").Repeat(ctx, Timing{60, time.Hour}, ignore),
+			"Timeout (0s)":          New(locker, "a").Repeat(ctx, Timing{time.Hour, 0}, ignore),
 			"the function is nil":   repeat(New(locker, "a"), nil),
 			"the Locker is nil":     repeat(New(nil, "a"), ignore),
 			"the lock is empty":     repeat(New(locker, ""), ignore),
