@@ -36,7 +36,7 @@ linters:
         source: ^\s*(defer|go)\s
         linters: [errcheck]
       - path: examples/ # at exit, locks expire and the server closes connections
-        source: ^\s*defer (locker|db|conn)\.Close\(
+        source: ^\s*defer (locker|db|conn|client)\.Close\(
         linters: [errcheck]
       - path: (^|/)(examples/|example[^/]*_test\.go$) # code that users copy calls every error err
         text: "^shadow:"
