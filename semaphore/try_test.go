@@ -99,6 +99,24 @@ func TestAWaiterBehindAWrapperSoonFindsTheOnlyFreeSlot(t *testing.T) {
 	}
 }
 
+// Each cycle of polls must take the slots in the same order, or one of them waits for two cycles.
+func TestAWaiterBehindAWrapperChecksEachSlotInTime(t *testing.T) {
+	for _, n := range []int{20, 45, 90} {
+		synctest.Test(t, func(t *testing.T) {
+			server := mem.NewServer()
+			s := New(struct{ fencelock.Locker }{open(t, server)}, n)
+			for _, lock := range fill(t, open(t, server), n) {
+				got := acquireAsync(t.Context(), s)
+				time.Sleep(time.Second + rand.N(3*time.Second))
+				require.NoError(t, lock.Release(t.Context()))
+				freed := time.Now()
+				require.NoError(t, (<-got).err)
+				require.LessOrEqual(t, time.Since(freed), maxRounds*maxPause, "%d slots", n)
+			}
+		})
+	}
+}
+
 // blind makes the looks of a Locker rule nothing out, as on a replica.
 func blind(o *option.Set) {
 	o.Look.Free = func(_ context.Context, _ string, names []string) ([]string, bool) { return names, false }

@@ -107,7 +107,8 @@ func (w *waiter) acquireSearchLock(ctx context.Context) (fencelock.Lock, error) 
 // looks at many slots at once, but makes only a few attempts, even if the looks rule nothing out.
 func (w *waiter) poll(ctx context.Context) (fencelock.Lock, error) {
 	share := (w.n-1)/maxRounds + 1
-	attempts, window := min(max(checks, share), maxChecks), max(share, option.MaxLook)
+	attempts := min(max(checks, share), maxChecks)
+	window := min(max(share, option.MaxLook), w.n-1) // a larger one would shift each cycle
 	pauses := backoff.Backoff{Min: minPause, Max: maxPause}
 	var due []string // the slots that wait for their attempt
 	for seen := 0; pauses.Sleep(ctx) == nil; {
