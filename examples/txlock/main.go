@@ -30,8 +30,11 @@ func run(ctx context.Context) error {
 	if err = pg.Migrate(ctx, pool); err != nil { // creates fencelock's tables
 		return err
 	}
-	const create = `CREATE TABLE IF NOT EXISTS coupons (customer bigint NOT NULL)`
-	if _, err = pool.Exec(ctx, create); err != nil {
+	err = pg.WithTxLock(ctx, pool, "schema", func(tx pgx.Tx) error { // two CREATEs can collide
+		_, err := tx.Exec(ctx, `CREATE TABLE IF NOT EXISTS coupons (customer bigint NOT NULL)`)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	return grantCoupon(ctx, pool, 7)

@@ -34,6 +34,22 @@ func TestTheFourthRunOnAnEmptyDatabaseIsRefused(t *testing.T) {
 	require.ErrorContains(t, run(testlock.Long(t)), "no coupon is left")
 }
 
+func TestCopiesMayStartTogetherOnAnEmptyDatabase(t *testing.T) {
+	server := testserver.SharedPostgres(t).NewDatabase(t)
+	t.Setenv("DATABASE_URL", server.URL())
+	require.NoError(t, run(testlock.Bulk(t)))
+	// Each CREATE lasts long enough for the others to begin.
+	server.Exec(`DROP TABLE coupons;
+		CREATE FUNCTION slow() RETURNS event_trigger LANGUAGE plpgsql
+			AS 'BEGIN PERFORM pg_sleep(0.2); END';
+		CREATE EVENT TRIGGER slow ON ddl_command_end EXECUTE FUNCTION slow()`)
+	var copies sync.WaitGroup
+	for range 3 {
+		copies.Go(func() { assert.NoError(t, run(testlock.Bulk(t))) })
+	}
+	copies.Wait()
+}
+
 func TestEachCustomerGetsThreeCoupons(t *testing.T) {
 	t.Parallel()
 	ctx, server := testlock.Long(t), testserver.SharedPostgres(t).NewDatabase(t)
