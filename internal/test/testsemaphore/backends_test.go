@@ -1,4 +1,6 @@
-package semaphore
+// Package testsemaphore tests package semaphore on each server that can look. Inside that package,
+// these tests would make go mod tidy download every client for each user of a semaphore.
+package testsemaphore
 
 import (
 	"cmp"
@@ -6,6 +8,7 @@ import (
 	"crypto/rand"
 	"database/sql"
 	"errors"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -28,13 +31,19 @@ import (
 
 	"github.com/fencelock/fencelock"
 	"github.com/fencelock/fencelock/etcd"
+	"github.com/fencelock/fencelock/internal/option"
 	"github.com/fencelock/fencelock/internal/test/testlock"
 	"github.com/fencelock/fencelock/internal/test/testserver"
 	"github.com/fencelock/fencelock/mysql"
 	"github.com/fencelock/fencelock/pg"
 	"github.com/fencelock/fencelock/pg/pgsql"
 	"github.com/fencelock/fencelock/redis"
+	"github.com/fencelock/fencelock/semaphore"
 )
+
+func TestMain(m *testing.M) { testserver.Main(m) }
+
+func slot(name string, i int) string { return fmt.Sprint(name, "/semaphore/", i) }
 
 // backend is a running server. Its Lockers have only the rights that our pages list.
 type backend struct {
@@ -203,7 +212,7 @@ func (b backend) refusesWithin(t *testing.T, n int, limit int64) {
 	name, locks := b.full(t, n)
 	var proxied testserver.TripCounter
 	trips := cmp.Or(b.calls, &proxied.Int64)
-	s := New(b.open(t, proxied.NewProxy(t, b.addr).Addr(), quiet...), n)
+	s := semaphore.New(b.open(t, proxied.NewProxy(t, b.addr).Addr(), quiet...), n)
 	testlock.Release(t, locks[n-1])
 	last := testlock.Try(t, s, name)
 	require.Equal(t, slot(name, n-1), last.Name())
@@ -226,19 +235,28 @@ func (b backend) refusesWithin(t *testing.T, n int, limit int64) {
 func (b backend) looksAgain(t *testing.T) {
 	name, locks := b.full(t, 10)
 	l, other := b.open(t, b.addr, quiet...), b.open(t, b.addr, quiet...)
-	testlock.Release(t, locks[7])
-	overtaken := func(ctx context.Context, asked string, opts ...fencelock.Option) (fencelock.Lock, error) {
-		if asked == slot(name, 7) {
-			testlock.Try(t, other, asked)
-			testlock.Release(t, locks[3])
-		}
-		return l.TryAcquire(ctx, asked, opts...)
+	release := func(name string) {
+		isIt := func(lock fencelock.Lock) bool { return lock.Name() == name }
+		testlock.Release(t, locks[slices.IndexFunc(locks, isIt)])
 	}
-	w := New(l, 10).newWaiter(name, nil, overtaken)
-	w.order = order{n: 10, step: 1}
-	lock, err := w.try(testlock.Long(t), w.order.span(0, 10))
-	require.NoError(t, err)
-	require.Equal(t, slot(name, 3), lock.Name())
+	var freedLater string
+	overtake := func(o *option.Set) {
+		look := o.Look.Free
+		o.Look.Free = func(ctx context.Context, scope string, names []string) ([]string, bool) {
+			if freedLater != "" {
+				return look(ctx, scope, names)
+			}
+			release(names[0])
+			free, answered := look(ctx, scope, names)
+			require.Equal(t, names[:1], free)
+			testlock.Try(t, other, names[0])
+			freedLater = names[1]
+			release(freedLater)
+			return free, answered
+		}
+	}
+	lock := testlock.Try(t, semaphore.New(l, 10), name, overtake)
+	require.Equal(t, freedLater, lock.Name())
 }
 
 func (b backend) tellsAnOutageFromACrowd(t *testing.T) {
@@ -249,7 +267,7 @@ func (b backend) tellsAnOutageFromACrowd(t *testing.T) {
 	refusals := func(name string, wait time.Duration) int {
 		var calls sync.WaitGroup
 		var held atomic.Int32
-		s := New(l, 20)
+		s := semaphore.New(l, 20)
 		for range 200 {
 			calls.Go(func() {
 				if _, err := s.Acquire(t.Context(), name, fencelock.Wait(wait)); errors.Is(err, fencelock.ErrHeld) {
@@ -279,7 +297,7 @@ func (b backend) sparesABystander(t *testing.T) {
 	name, _ := b.full(t, 100)
 	l := b.open(t, b.addr)
 	bystander := testlock.Try(t, l, "bystander", fencelock.TTL(6*time.Second))
-	s := New(l, 100)
+	s := semaphore.New(l, 100)
 	var crowd sync.WaitGroup
 	ctx, cancel := context.WithTimeout(t.Context(), 7*time.Second)
 	defer cancel()
