@@ -79,7 +79,8 @@ func (c *conn) prepare(ctx context.Context) error {
 		return err
 	}
 	variables, err := showVariables(ctx, c.db,
-		"autocommit", "completion_type", "read_only", "wsrep_on", "group_replication_single_primary_mode")
+		"autocommit", "completion_type", "read_only", "wsrep_on", "group_replication_single_primary_mode",
+		"log_bin", "binlog_format")
 	if err == nil {
 		err = checkCluster(variables)
 	}
@@ -96,8 +97,7 @@ func (c *conn) prepare(ctx context.Context) error {
 		fmt.Sprintf("SET SESSION autocommit = 1, completion_type = 0, innodb_lock_wait_timeout = 1, wait_timeout = %.0f"+
 			" /*M!100300 , idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0, idle_write_transaction_timeout = 0, max_statement_time = 0 */"+
 			" /*!50708 , max_execution_time = 0 */", math.Ceil(c.ttl.Seconds())),
-		// Not READ COMMITTED, because then no statement can write if the server has binlog_format=STATEMENT.
-		"SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+		"SET SESSION TRANSACTION ISOLATION LEVEL " + sessionLevel(variables),
 	} {
 		if _, err = exec(ctx, c.db, set); err != nil {
 			return err
@@ -109,6 +109,16 @@ func (c *conn) prepare(ctx context.Context) error {
 		return errors.Join(errors.New("GET_LOCK failed; if the server does not support it, "+sqlkit.UseLeases), err)
 	}
 	return err
+}
+
+// sessionLevel returns the isolation level of a session. At REPEATABLE READ, a page split can
+// extend the lock on a held row to a gap, which blocks other new names. But at READ COMMITTED, no
+// statement can write to a binary log of statements.
+func sessionLevel(variables map[string]string) string {
+	if isOn(variables["log_bin"]) && variables["binlog_format"] == "STATEMENT" {
+		return "REPEATABLE READ"
+	}
+	return "READ COMMITTED"
 }
 
 // checkCluster refuses clusters in which clients may use different servers, because these do not share session locks.

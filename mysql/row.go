@@ -41,7 +41,7 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 	v := values{key: sqlkit.KeyOf(r.Key), name: r.Key}
 	err := c.probeRow(ctx, v)
 	if err == nil {
-		err = c.lockRow(ctx, v)
+		_, err = c.lockRow(ctx, v)
 	}
 	if !errors.Is(err, fencelock.ErrHeld) {
 		return err
@@ -58,14 +58,36 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 		return err
 	}
 	c.mayWait = shortWait
-	for errors.Is(err, fencelock.ErrHeld) {
-		err = c.lockRow(ctx, v)
-	}
+	err = c.awaitRowWithoutGap(ctx, v)
 	c.mayWait = 0
 	if err != nil {
 		return explainWait(err)
 	}
 	return c.setLockWait(ctx, time.Second)
+}
+
+// awaitRowWithoutGap is awaitRow for a row that may vanish. If the first holder of a name rolls
+// back, InnoDB gives its waiter a lock on the gap, which would block other new names until our
+// release. So we commit a row that we have had to create, and lock it again.
+func (c *conn) awaitRowWithoutGap(ctx context.Context, v values) error {
+	res, err := c.awaitRow(ctx, v)
+	if err != nil || res.rows == 0 {
+		return err
+	}
+	if _, err = c.exec(ctx, commitSQL); err != nil {
+		return err
+	}
+	_, err = c.awaitRow(ctx, v)
+	return err
+}
+
+// awaitRow repeats lockRow, which waits on the server, until it has the row or ctx ends.
+func (c *conn) awaitRow(ctx context.Context, v values) (result, error) {
+	for {
+		if res, err := c.lockRow(ctx, v); !errors.Is(err, fencelock.ErrHeld) {
+			return res, err
+		}
+	}
 }
 
 // probeRow returns ErrHeld at once if a TxLock has the row. lockRow would wait for a second first,
@@ -91,13 +113,13 @@ func (c *conn) setLockWait(ctx context.Context, d time.Duration) error {
 
 // lockRow begins a transaction and locks the row in it. If that fails, it ends the transaction. The
 // statement is a write, so a former primary refuses it, although the tokens would come from the new one.
-func (c *conn) lockRow(ctx context.Context, v values) error {
+func (c *conn) lockRow(ctx context.Context, v values) (res result, failure error) {
 	again := func(err error) bool { return isRetryable(err) || interrupted(err) }
-	return sqlkit.Retry(ctx, again, func() error {
-		if _, err := c.exec(ctx, "START TRANSACTION"); err != nil {
+	failure = sqlkit.Retry(ctx, again, func() (err error) {
+		if _, err = c.exec(ctx, "START TRANSACTION"); err != nil {
 			return err
 		}
-		_, err := c.exec(ctx, c.text(lockRowSQL, v))
+		res, err = c.exec(ctx, c.text(lockRowSQL, v))
 		if err == nil || connectionBroken(err) {
 			return err
 		}
@@ -106,6 +128,7 @@ func (c *conn) lockRow(ctx context.Context, v values) error {
 		}
 		return heldIfLocked(err)
 	})
+	return res, failure
 }
 
 // createTokens commits the tokens over another connection, because the transaction of the session stays open. If
