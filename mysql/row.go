@@ -71,7 +71,7 @@ func (m rowMethod) lock(ctx context.Context, c *conn, r lease.Request, wait bool
 // release. So we commit a row that we have had to create, and lock it again.
 func (c *conn) awaitRowWithoutGap(ctx context.Context, v values) error {
 	res, err := c.awaitRow(ctx, v)
-	if err != nil || res.rows == 0 {
+	if existed := res.value != 0; err != nil || existed {
 		return err
 	}
 	if _, err = c.exec(ctx, commitSQL); err != nil {
@@ -119,7 +119,7 @@ func (c *conn) lockRow(ctx context.Context, v values) (res result, failure error
 		if _, err = c.exec(ctx, "START TRANSACTION"); err != nil {
 			return err
 		}
-		res, err = c.exec(ctx, c.text(lockRowSQL, v))
+		res, err = c.exec(ctx, c.text(lockSessionRowSQL, v))
 		if err == nil || connectionBroken(err) {
 			return err
 		}
