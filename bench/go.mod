@@ -9,7 +9,7 @@ replace (
 
 require (
 	github.com/bsm/redislock v0.10.0
-	github.com/fencelock/fencelock v0.0.0-20270110141155-d120779eb119
+	github.com/fencelock/fencelock v0.0.0-20270110141453-933467aef18f
 	github.com/fencelock/fencelock/mongo v0.0.0-00010101000000-000000000000
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/go-sql-driver/mysql v1.11.0

@@ -6,7 +6,7 @@ replace github.com/fencelock/fencelock => ..
 
 require (
 	github.com/caddyserver/certmagic v0.26.1
-	github.com/fencelock/fencelock v0.0.0-20270110141155-d120779eb119
+	github.com/fencelock/fencelock v0.0.0-20270110141453-933467aef18f
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/stretchr/testify v1.12.1
 	go.uber.org/zap v1.28.0

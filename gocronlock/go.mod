@@ -5,7 +5,7 @@ go 1.27.0
 replace github.com/fencelock/fencelock => ..
 
 require (
-	github.com/fencelock/fencelock v0.0.0-20270110141155-d120779eb119
+	github.com/fencelock/fencelock v0.0.0-20270110141453-933467aef18f
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
 	github.com/redis/go-redis/v9 v9.24.1

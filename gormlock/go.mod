@@ -5,7 +5,7 @@ go 1.27.0
 replace github.com/fencelock/fencelock => ..
 
 require (
-	github.com/fencelock/fencelock v0.0.0-20270110141155-d120779eb119
+	github.com/fencelock/fencelock v0.0.0-20270110141453-933467aef18f
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/stretchr/testify v1.12.1
 	go.uber.org/goleak v1.3.0

@@ -8,7 +8,7 @@ require (
 	github.com/aws/aws-sdk-go-v2 v1.52.2
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.10
 	github.com/aws/smithy-go v1.35.1
-	github.com/fencelock/fencelock v0.0.0-20270110141155-d120779eb119
+	github.com/fencelock/fencelock v0.0.0-20270110141453-933467aef18f
 	github.com/johannesboyne/gofakes3 v1.4.0
 	github.com/stretchr/testify v1.12.1
 )

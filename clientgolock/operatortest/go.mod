@@ -7,7 +7,7 @@ replace github.com/fencelock/fencelock => ../..
 replace github.com/fencelock/fencelock/clientgolock => ..
 
 require (
-	github.com/fencelock/fencelock v0.0.0-20270110141155-d120779eb119
+	github.com/fencelock/fencelock v0.0.0-20270110141453-933467aef18f
 	github.com/fencelock/fencelock/clientgolock v0.0.0-00010101000000-000000000000
 	github.com/go-logr/logr v1.4.4
 	github.com/stretchr/testify v1.12.1

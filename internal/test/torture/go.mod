@@ -9,7 +9,7 @@ replace (
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/fencelock/fencelock v0.0.0-20270110141155-d120779eb119
+	github.com/fencelock/fencelock v0.0.0-20270110141453-933467aef18f
 	github.com/fencelock/fencelock/mongo v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/go-zookeeper/zk v1.0.4
